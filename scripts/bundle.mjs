@@ -9,7 +9,7 @@ await bundlePrograms({
     kvd: 'packages/kvd/dist/main.js',
     kvctl: 'packages/kvctl/dist/main.js',
     'kvd-embedded': 'packages/kvd/dist/embed/main.js',
-    'verify-main': 'packages/store/dist/verify/verify-main.js',
+    'verify-main': 'packages/store/dist/running/verify/verify-main.js',
     'password-thread': 'packages/kvd/dist/passwords/password-thread.js',
     'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
   },

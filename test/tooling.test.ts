@@ -101,6 +101,26 @@ for (const name of packageNames()) {
   });
 }
 
+test('the parts of the store use only those below them, and only through their doors', (t) => {
+  const parts = ['index.ts', 'rescue', 'running', 'leveldb'];
+  /** Counts from the top. What all parts stand on is lowest, and has no door. */
+  const depthOf = (file: string): number => {
+    const depth = parts.indexOf(file.split('/')[3] ?? '');
+    return depth < 0 ? parts.length : depth;
+  };
+  const problems = sourceFiles('store').flatMap((file) =>
+    relativeImportsOf(file).flatMap((target) => {
+      const depth = depthOf(target);
+      const isDoor = target === `packages/store/src/${parts[depth]}/index.ts`;
+      const isAllowed =
+        depth === depthOf(file) || depth === parts.length || (depth > depthOf(file) && isDoor);
+      return isAllowed ? [] : [`${file} imports ${target}`];
+    }),
+  );
+  t.strictSame(problems, []);
+  t.end();
+});
+
 test('the search for a cycle finds one', (t) => {
   const imports = { a: ['b', 'c'], b: ['c'], c: ['d'], d: ['b'] };
   t.strictSame(cycleIn(new Map(Object.entries(imports))), ['b', 'c', 'd', 'b']);

@@ -2,10 +2,10 @@
 import type { Command, CommandResult } from '@kvd/protocol';
 import type { Test } from 'tap';
 import type { OrderedStore } from '../src/database/ordered-store.js';
-import { levelOptions } from '../src/directory/file-disk.js';
+import { levelOptions } from '../src/running/directory/file-disk.js';
 import { type KvState, MemoryContent, MemoryStore } from '../src/index.js';
-import { LevelStore } from '../src/level/level-store.js';
-import { formatStateOps } from '../src/state/state-loader.js';
+import { LevelStore } from '../src/leveldb/level-store.js';
+import { formatStateOps } from '../src/running/state/state-loader.js';
 import { call, run, scratch } from './helpers.js';
 
 export const KINDS = ['a memory store', 'LevelDB'] as const;

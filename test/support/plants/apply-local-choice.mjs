@@ -8,7 +8,7 @@ const OWN_WAY = 'as replica 2 sees it';
 
 if (process.argv[1]?.endsWith('/bin/kvd') && process.argv[process.argv.indexOf('--id') + 1] === '2') {
   const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { KeySpace } = await import(new URL('apply/key-space.js', `file://${store}`).href);
+  const { KeySpace } = await import(new URL('running/apply/key-space.js', `file://${store}`).href);
   const commit = Reflect.get(KeySpace.prototype, 'commit');
   KeySpace.prototype.commit = function (changes, note) {
     if (this.revision + 1 !== WHICH) return commit.call(this, changes, note);

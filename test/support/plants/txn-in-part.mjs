@@ -6,7 +6,7 @@ const EVERY = 10;
 
 if (process.argv[1]?.endsWith('/bin/kvd')) {
   const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { KeySpace } = await import(new URL('apply/key-space.js', `file://${store}`).href);
+  const { KeySpace } = await import(new URL('running/apply/key-space.js', `file://${store}`).href);
   const commit = Reflect.get(KeySpace.prototype, 'commit');
   KeySpace.prototype.commit = function (changes, note) {
     const isCut = changes.length === 2 && (this.revision + 1) % EVERY === 0;

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 
 if (process.argv[1]?.endsWith('/bin/kvd')) {
   const store = fileURLToPath(import.meta.resolve('@kvd/store'));
-  const { StateModel } = await import(new URL('apply/model.js', `file://${store}`).href);
+  const { StateModel } = await import(new URL('running/apply/model.js', `file://${store}`).href);
   const txn = Reflect.get(StateModel.prototype, 'txn');
   StateModel.prototype.txn = function (command, ...rest) {
     const compares = command.compares.filter(({ target }) => target !== 'create-revision');

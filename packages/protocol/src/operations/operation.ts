@@ -1,7 +1,7 @@
 /**
  * The description of one operation of a transaction. Everything that has to know all operations reads it:
  * codecs, levels, rights, checks, JSON, kvctl and the client. What an operation does is in
- * packages/store/src/apply/txn.ts.
+ * packages/store/src/running/apply/txn.ts.
  */
 import type { JsonFields } from '../json/entry-json.js';
 import type { JsonObject } from '../json/json-object.js';

@@ -11,7 +11,7 @@ import {
 import { encodeBatch } from '@kvd/replica';
 import type { MemoryStore } from '../../src/database/memory-store.js';
 import { KvState } from '../../src/index.js';
-import { freshState, loadState, type LoadedState } from '../../src/state/state-loader.js';
+import { freshState, loadState, type LoadedState } from '../../src/running/state/state-loader.js';
 import { freshMemoryStore } from '../fresh-store.js';
 import { apply, call, flush } from '../helpers.js';
 

@@ -9,8 +9,8 @@ import {
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import t, { type Test } from 'tap';
-import { givenBy, type Mark, MARKS_MAX, marked } from '../../src/apply/journal-ages.js';
-import { JournalTable, NewNumbers, RESTORE_STEP } from '../../src/apply/journals.js';
+import { givenBy, type Mark, MARKS_MAX, marked } from '../../src/running/apply/journal-ages.js';
+import { JournalTable, NewNumbers, RESTORE_STEP } from '../../src/running/apply/journals.js';
 import {
   BackupWriter,
   createMemoryState,
@@ -18,7 +18,7 @@ import {
   openDirectory,
   restoreBackup,
 } from '../../src/index.js';
-import type { StateSnapshot } from '../../src/state/snapshot.js';
+import type { StateSnapshot } from '../../src/running/state/snapshot.js';
 import {
   apply,
   bytes,

@@ -6,7 +6,7 @@ import { type Command, type CommandResult, encodeCommand } from '@kvd/protocol';
 import { test } from 'tap';
 import type { KeyRange, RangeReader } from '../../src/database/ordered-store.js';
 import { KvState, MemoryContent, MemoryStore } from '../../src/index.js';
-import { formatStateOps, freshState } from '../../src/state/state-loader.js';
+import { formatStateOps, freshState } from '../../src/running/state/state-loader.js';
 import { apply, batch, bytes, delRange, flush, put, randomFrom, run } from '../helpers.js';
 
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };

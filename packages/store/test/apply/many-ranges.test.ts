@@ -8,12 +8,12 @@ import {
   type TxnOperation,
 } from '@kvd/protocol';
 import { test } from 'tap';
-import { CommandTally } from '../../src/apply/delete-ranges.js';
-import { Victims } from '../../src/apply/victims.js';
+import { CommandTally } from '../../src/running/apply/delete-ranges.js';
+import { Victims } from '../../src/running/apply/victims.js';
 import type { KeyRange, RangeReader } from '../../src/database/ordered-store.js';
 import { KvState, MemoryContent, MemoryStore } from '../../src/index.js';
-import { putRecord } from '../../src/state/kv-record.js';
-import { formatStateOps, freshState } from '../../src/state/state-loader.js';
+import { putRecord } from '../../src/running/state/kv-record.js';
+import { formatStateOps, freshState } from '../../src/running/state/state-loader.js';
 import { apply, batch, bytes, delRange, flush, keyed, put, randomFrom, run } from '../helpers.js';
 
 const MEMBER = { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', address: '127.0.0.1:1' } as const;

@@ -14,7 +14,7 @@ import {
 import { test } from 'tap';
 import type { MemoryStore } from '../../src/database/memory-store.js';
 import { KvState } from '../../src/index.js';
-import { freshState, loadState, type LoadedState } from '../../src/state/state-loader.js';
+import { freshState, loadState, type LoadedState } from '../../src/running/state/state-loader.js';
 import { freshMemoryStore } from '../fresh-store.js';
 import {
   apply,

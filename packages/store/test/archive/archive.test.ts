@@ -19,9 +19,9 @@ import {
   lockArchive,
   PartBuilder,
 } from '../../src/index.js';
-import { stretchesOf, wayTo } from '../../src/archive/timeline.js';
-import { surplusOf } from '../../src/archive/upkeep.js';
-import type { StateSnapshot } from '../../src/state/snapshot.js';
+import { stretchesOf, wayTo } from '../../src/rescue/archive/timeline.js';
+import { surplusOf } from '../../src/rescue/archive/upkeep.js';
+import type { StateSnapshot } from '../../src/running/state/snapshot.js';
 import { apply, call, del, flush, put, scanAll, scratch, text } from '../helpers.js';
 
 const CLUSTER = 'cd'.repeat(16);

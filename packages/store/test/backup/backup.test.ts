@@ -16,9 +16,9 @@ import {
   restoreBackup,
   SLOT_STEP,
 } from '../../src/index.js';
-import { BACKUP_MAGIC, encodeBlock } from '../../src/backup/backup-format.js';
+import { BACKUP_MAGIC, encodeBlock } from '../../src/rescue/backup/backup-format.js';
 import { BLOCK_HEADER_BYTES } from '../../src/bytes/blocks.js';
-import type { StateSnapshot } from '../../src/state/snapshot.js';
+import type { StateSnapshot } from '../../src/running/state/snapshot.js';
 import { apply, call, del, flush, kept, keyed, put, run, scanAll, scratch, text } from '../helpers.js';
 
 const CLUSTER = 'cd'.repeat(16);

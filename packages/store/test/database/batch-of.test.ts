@@ -2,8 +2,8 @@
 import { test } from 'tap';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import type { OrderedStore, StoreOp } from '../../src/database/ordered-store.js';
-import { openStateStore } from '../../src/directory/file-disk.js';
-import { LevelStore } from '../../src/level/level-store.js';
+import { openStateStore } from '../../src/running/directory/file-disk.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
 import { call, scratch } from '../helpers.js';
 
 const PAGES = 5;

@@ -29,9 +29,9 @@ import { basename, join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import t, { type Test, test } from 'tap';
 import type { Pair, StoreOp } from '../../src/database/ordered-store.js';
-import { type DirectoryRequest, openOnDisk } from '../../src/directory/directory.js';
-import { FileDisk, levelOptions } from '../../src/directory/file-disk.js';
-import { decodeIdentity, encodeIdentity } from '../../src/directory/identity-file.js';
+import { type DirectoryRequest, openOnDisk } from '../../src/running/directory/directory.js';
+import { FileDisk, levelOptions } from '../../src/running/directory/file-disk.js';
+import { decodeIdentity, encodeIdentity } from '../../src/running/directory/identity-file.js';
 import {
   DirectoryError,
   type OpenedDirectory,
@@ -39,12 +39,17 @@ import {
   openDirectory,
   WitnessState,
 } from '../../src/index.js';
-import { LevelStore } from '../../src/level/level-store.js';
-import { type LoadedLog, loadLog } from '../../src/log/log-loader.js';
-import { DiskSideFile } from '../../src/log/side-file.js';
-import { type LoadedState, loadState } from '../../src/state/state-loader.js';
-import { ALL_VALUES, generationPrefix, kvKey, LAST_VALUE_KEY } from '../../src/state/state-records.js';
-import { verifyInChild } from '../../src/verify/verify-child.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { type LoadedLog, loadLog } from '../../src/running/log/log-loader.js';
+import { DiskSideFile } from '../../src/running/log/side-file.js';
+import { type LoadedState, loadState } from '../../src/running/state/state-loader.js';
+import {
+  ALL_VALUES,
+  generationPrefix,
+  kvKey,
+  LAST_VALUE_KEY,
+} from '../../src/running/state/state-records.js';
+import { verifyInChild } from '../../src/running/verify/verify-child.js';
 import {
   BALLOT,
   call,
@@ -889,8 +894,8 @@ async function keysOf(path: string): Promise<number> {
 async function crashInChild(path: string, method: keyof FileDisk): Promise<void> {
   const store = new URL('../../dist/', import.meta.url).href;
   const script = `
-    const { FileDisk } = await import('${store}directory/file-disk.js');
-    const { openOnDisk } = await import('${store}directory/directory.js');
+    const { FileDisk } = await import('${store}running/directory/file-disk.js');
+    const { openOnDisk } = await import('${store}running/directory/directory.js');
     const disk = new FileDisk(${JSON.stringify(path)});
     disk[${JSON.stringify(method)}] = () => process.kill(process.pid, 'SIGKILL');
     await openOnDisk(disk, { replicaId: 1, founding: null });`;

@@ -6,11 +6,11 @@ import { spawnSync } from 'node:child_process';
 import { appendFileSync, existsSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { openOnDisk } from '../../src/directory/directory.js';
-import { FileDisk, levelOptions } from '../../src/directory/file-disk.js';
+import { openOnDisk } from '../../src/running/directory/directory.js';
+import { FileDisk, levelOptions } from '../../src/running/directory/file-disk.js';
 import { StoreError } from '../../src/errors.js';
 import { openDirectory } from '../../src/index.js';
-import { LevelStore } from '../../src/level/level-store.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
 import { FOUNDING, scratch } from '../helpers.js';
 
 const REQUEST = { replicaId: 1, founding: FOUNDING };
@@ -29,7 +29,7 @@ test('a successful write is on disk, whatever failed before it', { skip }, async
   const path = join(scratch(t), 'db');
   const script = `
     import { execFileSync } from 'node:child_process';
-    import { LevelStore } from '${DIST}level/level-store.js';
+    import { LevelStore } from '${DIST}leveldb/level-store.js';
     const store = await LevelStore.open(${JSON.stringify(path)}, ${JSON.stringify({ ...levelOptions('state'), createIfMissing: true })});
     const limit = (bytes) => execFileSync('prlimit', ['--pid', String(process.pid), '--fsize=' + bytes + ':']);
     const put = (name, bytes) => new Promise((resolve) =>

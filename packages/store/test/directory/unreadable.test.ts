@@ -243,7 +243,7 @@ test('a recovery copies what can be read, and fills the rest with zeros', { skip
   inChild(
     bad,
     `
-    import { copyPrivately } from '${DIST}recover/private-copy.js';
+    import { copyPrivately } from '${DIST}rescue/recover/private-copy.js';
     await copyPrivately(${JSON.stringify(path)}, ${JSON.stringify(copy)});
     console.log('{}');`,
   );

@@ -2,8 +2,8 @@
 import type { Command, ScanPage, TxnOperation } from '@kvd/protocol';
 import { test } from 'tap';
 import { KvState, openDirectory } from '../../src/index.js';
-import { freshState } from '../../src/state/state-loader.js';
-import type { StateStore } from '../../src/state/state-store.js';
+import { freshState } from '../../src/running/state/state-loader.js';
+import type { StateStore } from '../../src/running/state/state-store.js';
 import {
   bytes,
   call,

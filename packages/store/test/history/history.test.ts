@@ -29,7 +29,7 @@ import {
   MemoryContent,
   MemoryStore,
 } from '../../src/index.js';
-import { formatStateOps, freshState } from '../../src/state/state-loader.js';
+import { formatStateOps, freshState } from '../../src/running/state/state-loader.js';
 import { KINDS, freshStore, one } from '../fresh-store.js';
 import {
   apply,

@@ -2,8 +2,8 @@
 import type { Command } from '@kvd/protocol';
 import { test } from 'tap';
 import { type KeysHash, KvState, openDirectory } from '../../src/index.js';
-import { freshState } from '../../src/state/state-loader.js';
-import type { StateStore } from '../../src/state/state-store.js';
+import { freshState } from '../../src/running/state/state-loader.js';
+import type { StateStore } from '../../src/running/state/state-store.js';
 import { call, del, delRange, flush, kept, put, randomFrom, run, scratch } from '../helpers.js';
 
 const hashOf = (state: KvState, revision: number | null, isWanted = () => true): Promise<KeysHash> =>

@@ -1,9 +1,9 @@
 /** What revisions did is encoded before a flush, and reads back as it was, whatever its size. Its size is measured. */
 import { test } from 'tap';
-import type { RevisionDone, RevisionPart, StoredEvent } from '../../src/history/history-records.js';
-import { decodeRevisions, RECORD_EVENTS_MAX } from '../../src/history/history-records.js';
-import { HistoryMeter } from '../../src/history/history-meter.js';
-import { RevisionLog } from '../../src/history/revision-log.js';
+import type { RevisionDone, RevisionPart, StoredEvent } from '../../src/running/history/history-records.js';
+import { decodeRevisions, RECORD_EVENTS_MAX } from '../../src/running/history/history-records.js';
+import { HistoryMeter } from '../../src/running/history/history-meter.js';
+import { RevisionLog } from '../../src/running/history/revision-log.js';
 
 const EVENTS = [1, 1, 1, 127, 128, 129, 1, 300, 2, 1, 128, 1];
 

@@ -12,12 +12,12 @@ import {
   RANGE_PAGE_BYTES,
   type StoreOp,
 } from '../../src/database/ordered-store.js';
-import { type Database, databaseAt, type Tables } from '../../src/level/level-database.js';
-import { LevelRangeReader } from '../../src/level/level-reader.js';
-import { LevelStore } from '../../src/level/level-store.js';
-import { MemoryTable, memoryOf } from '../../src/level/memory-table.js';
-import { isInOrder, partedVersions } from '../../src/level/parted-versions.js';
-import { writeAheadFiles } from '../../src/level/write-ahead-file.js';
+import { type Database, databaseAt, type Tables } from '../../src/leveldb/level-database.js';
+import { LevelRangeReader } from '../../src/leveldb/level-reader.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { MemoryTable, memoryOf } from '../../src/leveldb/memory-table.js';
+import { isInOrder, partedVersions } from '../../src/leveldb/parted-versions.js';
+import { writeAheadFiles } from '../../src/leveldb/write-ahead-file.js';
 import { call, randomFrom, scratch } from '../helpers.js';
 
 const OPTIONS = {

@@ -21,10 +21,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import type { Pair } from '../../src/database/ordered-store.js';
 import { openDirectory } from '../../src/index.js';
-import { liveTables, manifestOf } from '../../src/level/level-manifest.js';
-import { LevelStore, type LevelStoreOptions } from '../../src/level/level-store.js';
-import { checkTable, checkTables } from '../../src/level/table-check.js';
-import { checkTablesInChild } from '../../src/verify/verify-child.js';
+import { liveTables, manifestOf } from '../../src/leveldb/level-manifest.js';
+import { LevelStore, type LevelStoreOptions } from '../../src/leveldb/level-store.js';
+import { checkTable, checkTables } from '../../src/leveldb/table-check.js';
+import { checkTablesInChild } from '../../src/running/verify/verify-child.js';
 import { call, FOUNDING, flush, put, randomFrom, run, scratch } from '../helpers.js';
 
 const FOOTER_BYTES = 48;
@@ -198,7 +198,7 @@ test('a process that is killed while it compacts leaves no damage', async (t) =>
   const directory = join(scratch(t), 'db');
   const script = `
     import { randomBytes } from 'node:crypto';
-    import { LevelStore } from ${JSON.stringify(new URL('../../dist/level/level-store.js', import.meta.url))};
+    import { LevelStore } from ${JSON.stringify(new URL('../../dist/leveldb/level-store.js', import.meta.url))};
     const store = await LevelStore.open(${JSON.stringify(directory)}, ${JSON.stringify(OPTIONS)});
     console.log('open');
     for (;;) {

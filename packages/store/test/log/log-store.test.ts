@@ -16,13 +16,13 @@ import {
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { KeyRange, OrderedStore } from '../../src/database/ordered-store.js';
-import { levelOptions } from '../../src/directory/file-disk.js';
+import { levelOptions } from '../../src/running/directory/file-disk.js';
 import { createMemoryLog, MemoryContent, MemoryStore, OrderedLogStore } from '../../src/index.js';
-import { LevelStore } from '../../src/level/level-store.js';
-import { formatLogOps, freshLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
-import { entryKey, markerKey } from '../../src/log/log-records.js';
-import { DiskSideFile, formatSide, MemorySideFile, type SideFile } from '../../src/log/side-file.js';
-import { verifyLogPart } from '../../src/verify/verify-parts.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { formatLogOps, freshLog, type LoadedLog, loadLog } from '../../src/running/log/log-loader.js';
+import { entryKey, markerKey } from '../../src/running/log/log-records.js';
+import { DiskSideFile, formatSide, MemorySideFile, type SideFile } from '../../src/running/log/side-file.js';
+import { verifyLogPart } from '../../src/running/verify/verify-parts.js';
 import { BALLOT, call, entry, IDENTITY, INCARNATION, persist, randomFrom, scratch } from '../helpers.js';
 
 const KINDS = ['a memory store', 'LevelDB'] as const;

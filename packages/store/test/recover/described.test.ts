@@ -1,7 +1,7 @@
 /** How the commands in a slot are described that may be lost. */
 import { encodeCommand } from '@kvd/protocol';
 import t from 'tap';
-import { describeValue } from '../../src/recover/described.js';
+import { describeValue } from '../../src/rescue/recover/described.js';
 import { batch, bytes, del, delRange, keyed, put, text } from '../helpers.js';
 
 const told = (value: Parameters<typeof describeValue>[0]): unknown =>

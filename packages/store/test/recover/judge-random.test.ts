@@ -15,7 +15,7 @@ import {
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import t from 'tap';
-import { type Judgement, judge, type SurvivorLog } from '../../src/recover/judge.js';
+import { type Judgement, judge, type SurvivorLog } from '../../src/rescue/recover/judge.js';
 import { randomFrom } from '../helpers.js';
 
 const RUNS = 4_000;

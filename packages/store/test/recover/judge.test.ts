@@ -3,7 +3,7 @@
  */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, Value } from '@kvd/paxos';
 import t from 'tap';
-import { type Judgement, judge, type SurvivorLog } from '../../src/recover/judge.js';
+import { type Judgement, judge, type SurvivorLog } from '../../src/rescue/recover/judge.js';
 
 const ALPHA = 4;
 const CLUSTER = 'c'.repeat(32);

@@ -19,7 +19,7 @@ import {
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t, { type Test } from 'tap';
-import { levelOptions } from '../../src/directory/file-disk.js';
+import { levelOptions } from '../../src/running/directory/file-disk.js';
 import {
   type OpenedDirectory,
   openDirectory,
@@ -27,8 +27,8 @@ import {
   RecoverError,
   type Recovery,
 } from '../../src/index.js';
-import { LevelStore } from '../../src/level/level-store.js';
-import { stateKey } from '../../src/state/state-records.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { stateKey } from '../../src/running/state/state-records.js';
 import { apply, batch, call, flush, put, scratch, text } from '../helpers.js';
 
 const FOUNDING = [1, 2, 3, 4, 5].map((id) => `${id}=127.0.0.1:${id}`).join(',');

@@ -7,13 +7,13 @@ import { type JournalPage, LEVEL } from '@kvd/protocol';
 import { closeSync, cpSync, openSync, readdirSync, readFileSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import { RESTORE_STEP } from '../../src/apply/journals.js';
+import { RESTORE_STEP } from '../../src/running/apply/journals.js';
 import { numberKey } from '../../src/bytes/bytes.js';
 import type { Pair } from '../../src/database/ordered-store.js';
-import { levelOptions } from '../../src/directory/file-disk.js';
+import { levelOptions } from '../../src/running/directory/file-disk.js';
 import { type KvState, openDirectory, openRecovery, type Recovery } from '../../src/index.js';
-import { LevelStore } from '../../src/level/level-store.js';
-import { KIND_VERSION, STATE_HEAD_KEY, stateKey } from '../../src/state/state-records.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { KIND_VERSION, STATE_HEAD_KEY, stateKey } from '../../src/running/state/state-records.js';
 import {
   apply,
   BALLOT,

@@ -15,8 +15,8 @@ import {
 } from '@kvd/protocol';
 import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
-import { DELETE_RANGE_KEYS_MAX } from '../../src/apply/delete-ranges.js';
-import { ACTIVITY_GRAIN_MS } from '../../src/apply/sessions.js';
+import { DELETE_RANGE_KEYS_MAX } from '../../src/running/apply/delete-ranges.js';
+import { ACTIVITY_GRAIN_MS } from '../../src/running/apply/sessions.js';
 import {
   createMemoryState,
   KvState,
@@ -24,8 +24,8 @@ import {
   MemoryStore,
   scheduleMicrotask,
 } from '../../src/index.js';
-import { DEFAULT_STATE_OPTIONS } from '../../src/state/kv-state-options.js';
-import { formatStateOps, freshState } from '../../src/state/state-loader.js';
+import { DEFAULT_STATE_OPTIONS } from '../../src/running/state/kv-state-options.js';
+import { formatStateOps, freshState } from '../../src/running/state/state-loader.js';
 import { KINDS, freshStore, one } from '../fresh-store.js';
 import {
   apply,

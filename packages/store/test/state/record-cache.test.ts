@@ -1,6 +1,6 @@
 /** The cache of records: whatever it returns is true, it keeps records in use, and its memory is limited. */
 import { test } from 'tap';
-import { RecordCache } from '../../src/state/record-cache.js';
+import { RecordCache } from '../../src/running/state/record-cache.js';
 
 /** Returns a random generator that repeats its numbers for a seed, so that a failure can be repeated. */
 function numbers(seed: number): (below: number) => number {

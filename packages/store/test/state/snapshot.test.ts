@@ -2,7 +2,7 @@
 import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
 import { createMemoryState, KvState, MemoryContent, MemoryStore } from '../../src/index.js';
-import { formatStateOps, freshState } from '../../src/state/state-loader.js';
+import { formatStateOps, freshState } from '../../src/running/state/state-loader.js';
 import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, text } from '../helpers.js';
 import { freshStore } from '../fresh-store.js';
 

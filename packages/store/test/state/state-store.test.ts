@@ -11,8 +11,8 @@ import {
   type StoreOp,
 } from '../../src/database/ordered-store.js';
 import { MemoryContent, MemoryStore } from '../../src/index.js';
-import { LevelStore } from '../../src/level/level-store.js';
-import { consistentRange, formatStateOps } from '../../src/state/state-loader.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { consistentRange, formatStateOps } from '../../src/running/state/state-loader.js';
 import {
   ALL_VALUES,
   DEAD_BYTES_KEY,
@@ -25,8 +25,8 @@ import {
   stateKey,
   unsealStateHead,
   valueKey,
-} from '../../src/state/state-records.js';
-import { StateStore } from '../../src/state/state-store.js';
+} from '../../src/running/state/state-records.js';
+import { StateStore } from '../../src/running/state/state-store.js';
 import { bytes, call, randomFrom, scratch } from '../helpers.js';
 
 const OUTDATED_MAX = 5;

@@ -4,8 +4,13 @@ import type { SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
 import type { Pair, StoreOp } from '../../src/database/ordered-store.js';
 import { KvState, type KvStateOptions, MemoryContent, MemoryStore } from '../../src/index.js';
-import { formatStateOps, freshState, type LoadedState, loadState } from '../../src/state/state-loader.js';
-import { generationRanges, stateKey, valueKey } from '../../src/state/state-records.js';
+import {
+  formatStateOps,
+  freshState,
+  type LoadedState,
+  loadState,
+} from '../../src/running/state/state-loader.js';
+import { generationRanges, stateKey, valueKey } from '../../src/running/state/state-records.js';
 import {
   bytes,
   call,

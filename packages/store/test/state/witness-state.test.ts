@@ -4,7 +4,7 @@ import type { Done, SnapshotReader } from '@kvd/replica';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { decodeIdentity, encodeIdentity } from '../../src/directory/identity-file.js';
+import { decodeIdentity, encodeIdentity } from '../../src/running/directory/identity-file.js';
 import {
   KvState,
   MemoryDisk,

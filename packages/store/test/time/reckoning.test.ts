@@ -1,7 +1,7 @@
 /** The last change before a moment, by clocks that were wrong for a while. */
 import fc from 'fast-check';
 import { type Test, test } from 'tap';
-import { Reckoning, type Stamp } from '../../src/time/reckoning.js';
+import { Reckoning, type Stamp } from '../../src/running/time/reckoning.js';
 
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;

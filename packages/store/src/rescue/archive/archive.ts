@@ -1,0 +1,278 @@
+/** What can be done with an archive: look at it, check it, and bring a moment back. */
+import { type ClusterId, levelOf, type Slot } from '@kvd/paxos';
+import { reasonOf, type Revision } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
+import { randomBytes } from 'node:crypto';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { asPromise } from '../../as-promise.js';
+import { BackupDecoder } from '../backup/backup-decoder.js';
+import { BackupError } from '../backup/backup-errors.js';
+import { type BackupProgress, checkBackup } from '../backup/backup-source.js';
+import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
+import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../seed/seed-state.js';
+import { type Stamp, uncertainText } from '../../running/index.js';
+import { ArchiveError } from './archive-error.js';
+import { ArchiveFolder, type BaseName, isMissing, type PartName } from './folder.js';
+import { slotsAt } from './log-times.js';
+import { endOfPart, readPart } from './parts.js';
+import { type Replayed, replayArchive } from './replay.js';
+import { joinParts, partsToJoin, surplusOf } from './upkeep.js';
+import { type Base, type Moment, type Part, type Stretch, stretchesOf, type Way, wayTo } from './timeline.js';
+
+export interface Damage {
+  readonly name: string;
+  readonly reason: string;
+}
+
+export interface ArchiveReport {
+  readonly clusterId: ClusterId;
+  readonly stretches: readonly Stretch[];
+  /** Files that cannot be used. Looking at an archive finds only those whose beginning or end is damaged. */
+  readonly damages: readonly Damage[];
+  readonly bytes: number;
+  /** All files that can be used, also those in no stretch. */
+  readonly bases: readonly Base[];
+  readonly parts: readonly Part[];
+}
+
+/** @throws ArchiveError no-archive, newer-format */
+export function readArchive(folder: ArchiveFolder): Promise<ArchiveReport> {
+  return whileItChanges(() => readOnce(folder));
+}
+
+/** Reads again when `archive run` has just joined some files, which would look like a gap. */
+async function whileItChanges<T>(read: () => Promise<T>): Promise<T> {
+  for (;;) {
+    try {
+      return await read();
+    } catch (error) {
+      if (!isMissing(error)) throw error;
+    }
+  }
+}
+
+async function readOnce(folder: ArchiveFolder): Promise<ArchiveReport> {
+  const clusterId = await folder.clusterId();
+  if (clusterId === null) throw new ArchiveError('no-archive', `there is no archive in ${folder.path}`);
+  const names = await folder.list();
+  const damages: Damage[] = [];
+  const usable = async <N extends { name: string }, T>(
+    files: readonly N[],
+    read: (folder: ArchiveFolder, file: N) => Promise<T>,
+  ): Promise<T[]> => {
+    const found: T[] = [];
+    for (const file of files) {
+      try {
+        found.push(await read(folder, file));
+      } catch (error) {
+        if (!(error instanceof ArchiveError || error instanceof BackupError)) throw error;
+        damages.push({ name: file.name, reason: error.message });
+      }
+    }
+    return found;
+  };
+  const bases = await usable(names.bases, readBase);
+  const parts = await usable(names.parts, readEnd);
+  const bytes = [...bases, ...parts].reduce((sum, each) => sum + each.bytes, 0);
+  const stretches = stretchesOf(bases, parts, await folder.progress());
+  return { clusterId, stretches, damages, bytes, bases, parts };
+}
+
+/**
+ * Forgets what no moment of the last `keepMs` needs, and joins small files. Only for the holder of the lock. It is never
+ * later than the replicas have said: a clock that is ahead here must not delete the archive.
+ */
+export async function keepUpArchive(
+  folder: ArchiveFolder,
+  keepMs: number,
+  nowMs = Date.now(),
+): Promise<Slot> {
+  const { bases, parts, stretches } = await readArchive(folder);
+  const times = [...bases.map(({ wallMs }) => wallMs), ...parts.map(({ latestMs }) => latestMs)];
+  const newestMs = times.reduce((latest, ms) => Math.max(latest, ms), 0);
+  const surplus = surplusOf(bases, parts, Math.min(nowMs, newestMs) - keepMs);
+  if (surplus.length > 0) await folder.remove(surplus);
+  for (const stretch of stretches) {
+    const row = partsToJoin(stretch).filter(({ name }) => !surplus.includes(name));
+    if (row.length > 1) await joinParts(folder, row);
+  }
+  return stretches.at(-1)?.lastSlot ?? 0;
+}
+
+/**
+ * Reads every file to its end, and calls `onFile` after each.
+ * @throws ArchiveError no-archive, newer-format
+ */
+export async function checkArchive(
+  folder: ArchiveFolder,
+  onFile: (done: number, of: number) => void,
+): Promise<ArchiveReport> {
+  const report = await readArchive(folder);
+  const { bases, parts } = await folder.list();
+  const damages: Damage[] = [];
+  const all = [
+    ...bases.map(({ name }) => ({ name, check: () => checkBackup(folder.read(name)) })),
+    ...parts.map((part) => ({ name: part.name, check: () => readToEnd(readPart(folder, part)) })),
+  ];
+  for (const [i, { name, check }] of all.entries()) {
+    try {
+      await check();
+    } catch (error) {
+      // The file was joined with others, or removed, since the folder was read.
+      if (isMissing(error)) continue;
+      // An unreadable file counts as damaged, too.
+      damages.push({ name, reason: reasonOf(error) });
+    }
+    onFile(i + 1, all.length);
+  }
+  return { ...report, damages };
+}
+
+async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
+  for await (const _ of items);
+}
+
+/** Reads the beginning of a base. @throws BackupError */
+export async function readBase(folder: ArchiveFolder, { name, slot }: BaseName): Promise<Base> {
+  const decoder = new BackupDecoder();
+  for await (const bytes of folder.read(name)) {
+    decoder.push(bytes);
+    if (decoder.header !== null) break;
+  }
+  const { header } = decoder;
+  if (header === null || header.head.appliedThrough !== slot)
+    throw new BackupError('damaged', 'the backup is damaged: its header is missing, or of another one');
+  const { wallMs, version, head } = header;
+  return { name, slot, wallMs, version, revision: head.revision, bytes: await folder.size(name) };
+}
+
+async function readEnd(folder: ArchiveFolder, part: PartName): Promise<Part> {
+  const { latestMs, completeMs, revision } = await endOfPart(folder, part);
+  return { ...part, latestMs, completeMs, revision, bytes: await folder.size(part.name) };
+}
+
+export interface ReplayOptions {
+  /** Folder for the state while it is made. Default: the system's. */
+  readonly scratch?: string | undefined;
+  readonly onProgress?: BackupProgress;
+}
+
+/** With neither field: the newest moment. */
+export interface WantedMoment {
+  /** Right after this revision. */
+  readonly revision?: Revision | undefined;
+  /** With everything that was done until this time. */
+  readonly atMs?: number | undefined;
+}
+
+/** A state that was brought back. */
+export interface BroughtBack extends Omit<Replayed, 'changed'> {
+  readonly clusterId: ClusterId;
+  /** Where the archive ends. The old cluster has used all slots and revisions up to here. */
+  readonly newest: { readonly slot: Slot; readonly revision: Revision };
+  /** When its revision was made. Null: before the base that was used. */
+  readonly changedMs: number | null;
+  /** Closes the state and removes it. */
+  close(): Promise<void>;
+}
+
+/** @throws ArchiveError, BackupError, StoreError */
+export async function bringBack(
+  path: string,
+  { revision, atMs }: WantedMoment,
+  options: ReplayOptions = {},
+): Promise<BroughtBack> {
+  const folder = new ArchiveFolder(path);
+  if (atMs === undefined) return bringBackTo(folder, await readArchive(folder), { revision }, options);
+  const { report, at } = await whileItChanges(async () => {
+    const report = await readArchive(folder);
+    return { report, at: await slotsAt(folder, report.stretches, atMs) };
+  });
+  const choices = new Map<Revision, number | null>();
+  let back: BroughtBack | undefined;
+  for (const slot of at.slots) {
+    await back?.close();
+    back = await bringBackTo(folder, report, { slot }, options, at.timeOf);
+    choices.set(back.state.revision, back.changedMs);
+  }
+  if (back !== undefined && choices.size === 1 && !at.mayBeOlder) return back;
+  await back?.close();
+  const named = [...choices].map(([revision, madeMs]) => ({ revision, madeMs }));
+  throw new ArchiveError('ambiguous', uncertainText(atMs, named));
+}
+
+async function bringBackTo(
+  folder: ArchiveFolder,
+  { stretches, clusterId }: ArchiveReport,
+  moment: Moment,
+  { scratch = tmpdir(), onProgress }: ReplayOptions,
+  timeOf = ({ wallMs }: Stamp): number => wallMs,
+): Promise<BroughtBack> {
+  const way = wayTo(stretches, moment);
+  const place = mkdtempSync(join(scratch, 'kvd-archive-'));
+  const drop = (): void => rmSync(place, { recursive: true, force: true });
+  try {
+    const { changed, ...replayed } = await replayFrom(folder, way, moment, place, onProgress);
+    const close = async (): Promise<void> => {
+      await asPromise<void>((done) => replayed.state.close(done));
+      drop();
+    };
+    const newest = {
+      slot: stretches.reduce((most, { lastSlot }) => Math.max(most, lastSlot), 0),
+      revision: stretches.reduce((most, { revision }) => Math.max(most, revision), 0),
+    };
+    const changedMs = changed === undefined ? null : timeOf(changed);
+    return { ...replayed, clusterId, newest, changedMs, close };
+  } catch (error) {
+    drop();
+    throw error;
+  }
+}
+
+/** Where a base is damaged, the one before it and more of the log make the same state. */
+async function replayFrom(
+  folder: ArchiveFolder,
+  { base: wanted, stretch }: Way,
+  moment: Moment,
+  place: string,
+  onProgress: BackupProgress | undefined,
+): Promise<Replayed> {
+  const bases = stretch.bases.filter(({ slot }) => slot <= wanted.slot).reverse();
+  for (const [i, base] of bases.entries()) {
+    try {
+      return await replayArchive(folder, { base, stretch }, moment, join(place, String(i)), onProgress);
+    } catch (error) {
+      if (!(error instanceof BackupError) || i === bases.length - 1) throw error;
+    }
+  }
+  throw new ArchiveError('out-of-range', 'the archive has no base yet');
+}
+
+/**
+ * Makes a new cluster of the state, as `restoreBackup` does of a backup.
+ * @param revisionStep default: as for a backup, above the end of the archive
+ * @throws BackupError, StoreError
+ */
+export async function seedBroughtBack(
+  { state, newest }: BroughtBack,
+  directory: string,
+  members: readonly SeedMember[],
+  revisionStep = DEFAULT_REVISION_STEP + Math.max(0, newest.revision - state.revision),
+): Promise<SeededCluster> {
+  const latest = state.configurations.at(-1)?.configuration;
+  if (latest === undefined)
+    throw new BackupError('bad-request', 'the archive comes from a cluster without members');
+  const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
+  return seedDirectories(directory, {
+    clusterId: randomBytes(16).toString('hex'),
+    members,
+    slot: Math.max(state.appliedThrough, newest.slot) + SLOT_STEP,
+    snapshot,
+    revisionStep,
+    alpha: latest.alpha,
+    acceptQuorum: 0,
+    level: levelOf(latest),
+  });
+}

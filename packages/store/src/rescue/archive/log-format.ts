@@ -1,0 +1,216 @@
+/**
+ * The chosen log as bytes, as replicas send it (GET /v1/log) and as archives keep it:
+ *
+ *     magic (8): "kvd log\n"
+ *     block, block, … (blocks.ts); the bodies are MessagePack, except that of the end:
+ *
+ *     kind 1   origin: who sends what follows. First, and again where another replica went on
+ *     kind 2   entry: a slot and its value, in order and without a gap
+ *     kind 3   state: what the replica's state was after the last slot. Whoever replays the log compares
+ *     kind 4   complete, only sent: everything that was chosen this many ms ago has been sent
+ *     kind 5   end, only in files: last slot (8) | time of the latest batch (8) | time until which nothing is missing (8) |
+ *              revision after the last slot, 0 if it is not known (8) | SHA-256 of everything before the end (32)
+ */
+import type { ClusterId, ReplicaId, Slot, Value } from '@kvd/paxos';
+import {
+  type Codec,
+  decodeAs,
+  encodeAs,
+  identifier,
+  KvdError,
+  record,
+  REPLICA_ID_MAX,
+  type Revision,
+  str,
+  uint,
+} from '@kvd/protocol';
+import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/replica';
+import { BLOCK_HEADER_BYTES, blockOf, bodyLength, openBlock } from '../../bytes/blocks.js';
+import { readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
+import type { Stamp } from '../../running/index.js';
+import { ArchiveError } from './archive-error.js';
+
+export const LOG_MAGIC = Buffer.from('kvd log\n');
+const LOG_FORMAT = 1;
+/** Larger than any slot. */
+const BODY_BYTES_MAX = 16 * 1024 * 1024;
+const TEXT_BYTES_MAX = 64;
+const SHA256_BYTES = 32;
+const END_NUMBERS = 4;
+const END_BODY_BYTES = END_NUMBERS * U53_BYTES + SHA256_BYTES;
+/** The length of the last block of a file. */
+export const END_BYTES = BLOCK_HEADER_BYTES + END_BODY_BYTES;
+
+/** The replica that sends the log. */
+export interface LogOrigin {
+  readonly clusterId: ClusterId;
+  readonly replicaId: ReplicaId;
+  /** The version of kvd whose code made the replica's state. */
+  readonly version: string;
+  /** The first slot that follows. */
+  readonly firstSlot: Slot;
+}
+
+export interface StateMark {
+  readonly slot: Slot;
+  readonly revision: Revision;
+  readonly stateHash: string;
+}
+
+export interface LogEnd {
+  readonly lastSlot: Slot;
+  readonly latestMs: number;
+  readonly completeMs: number;
+  readonly revision: Revision;
+  readonly sha256: Buffer;
+}
+
+export type LogItem =
+  | ({ readonly type: 'origin' } & LogOrigin)
+  | { readonly type: 'entry'; readonly slot: Slot; readonly value: Value }
+  | ({ readonly type: 'state' } & StateMark)
+  | { readonly type: 'complete'; readonly agoMs: number }
+  | ({ readonly type: 'end' } & LogEnd);
+
+interface Origin extends LogOrigin {
+  readonly format: number;
+}
+
+const ORIGIN: Codec<Origin> = record('origin of the log', {
+  format: uint('format'),
+  clusterId: identifier('cluster id'),
+  replicaId: uint('replica id', REPLICA_ID_MAX),
+  version: str('version', TEXT_BYTES_MAX),
+  firstSlot: uint('first slot'),
+});
+const ENTRY = record<{ slot: Slot; value: Value }>('entry', { slot: uint('slot'), value: valueCodec });
+const STATE: Codec<StateMark> = record('state', {
+  slot: uint('slot'),
+  revision: uint('revision'),
+  stateHash: str('state hash', TEXT_BYTES_MAX),
+});
+const COMPLETE = record<{ agoMs: number }>('complete', { agoMs: uint('ms') });
+
+const KIND = { origin: 1, entry: 2, state: 3, complete: 4, end: 5 } as const;
+
+export function encodeLogItem(item: LogItem): Buffer {
+  switch (item.type) {
+    case 'origin':
+      return blockOf(KIND.origin, encodeAs(ORIGIN, { ...item, format: LOG_FORMAT }));
+    case 'entry':
+      return blockOf(KIND.entry, encodeAs(ENTRY, item, valueBytesHint(item.value)));
+    case 'state':
+      return blockOf(KIND.state, encodeAs(STATE, item));
+    case 'complete':
+      return blockOf(KIND.complete, encodeAs(COMPLETE, item));
+    case 'end':
+      return blockOf(KIND.end, endBody(item));
+  }
+}
+
+/** An item, and its bytes in the log. */
+export interface ReadItem {
+  readonly item: LogItem;
+  readonly bytes: Buffer;
+}
+
+/** Cuts the bytes of a log into items as they arrive. */
+export class LogDecoder {
+  #pending: Buffer = Buffer.alloc(0);
+  #hasMagic = false;
+
+  /** Are there bytes that belong to no whole item? */
+  get isInside(): boolean {
+    return !this.#hasMagic || this.#pending.length > 0;
+  }
+
+  /** @throws ArchiveError damaged, newer-format, or no-archive where this is no log */
+  *push(bytes: Buffer): Generator<ReadItem> {
+    let rest = this.#pending.length === 0 ? bytes : Buffer.concat([this.#pending, bytes]);
+    this.#pending = rest;
+    if (!this.#hasMagic) {
+      if (rest.length < LOG_MAGIC.length) return;
+      if (!rest.subarray(0, LOG_MAGIC.length).equals(LOG_MAGIC))
+        throw new ArchiveError('no-archive', 'this is not a log of kvd');
+      this.#hasMagic = true;
+      rest = rest.subarray(LOG_MAGIC.length);
+    }
+    for (;;) {
+      this.#pending = rest;
+      const length = bodyLength(rest);
+      if (length === null) return;
+      if (length > BODY_BYTES_MAX) throw damagedLog(`a block claims to have ${length} bytes`);
+      const end = BLOCK_HEADER_BYTES + length;
+      if (rest.length < end) return;
+      const block = rest.subarray(0, end);
+      rest = rest.subarray(end);
+      this.#pending = rest;
+      yield { item: decodeLogItem(block), bytes: block };
+    }
+  }
+}
+
+/** @throws ArchiveError damaged, newer-format */
+export function decodeLogItem(block: Buffer): LogItem {
+  const opened = openBlock(block);
+  if (opened === null) throw damagedLog('a block fails its checksum');
+  const { kind, body } = opened;
+  try {
+    switch (kind) {
+      case KIND.origin:
+        return { type: 'origin', ...originOf(body) };
+      case KIND.entry:
+        return { type: 'entry', ...decodeAs(ENTRY, body, 'entry') };
+      case KIND.state:
+        return { type: 'state', ...decodeAs(STATE, body, 'state') };
+      case KIND.complete:
+        return { type: 'complete', ...decodeAs(COMPLETE, body, 'complete') };
+      case KIND.end:
+        return { type: 'end', ...endOf(body) };
+    }
+  } catch (error) {
+    // The checksum was right, so it is what was written.
+    if (error instanceof KvdError) throw newer(error.message);
+    throw error;
+  }
+  throw newer(`a block of kind ${kind}`);
+}
+
+/** When the leader proposed the value. Undefined: it is no batch. */
+export function stampOf(value: Value): Stamp | undefined {
+  return value.type === 'batch' ? decodeBatch(value.bytes) : undefined;
+}
+
+function originOf(body: Buffer): LogOrigin {
+  const { format, ...origin } = decodeAs(ORIGIN, body, 'origin');
+  if (format !== LOG_FORMAT) throw newer(`format ${format}`);
+  return origin;
+}
+
+function endBody({ lastSlot, latestMs, completeMs, revision, sha256 }: LogEnd): Buffer {
+  const body = Buffer.alloc(END_BODY_BYTES);
+  for (const [i, number] of [lastSlot, latestMs, completeMs, revision].entries())
+    writeU53(body, number, i * U53_BYTES);
+  sha256.copy(body, END_NUMBERS * U53_BYTES);
+  return body;
+}
+
+function endOf(body: Buffer): LogEnd {
+  if (body.length !== END_BODY_BYTES) throw damagedLog('its end has a wrong length');
+  const number = (i: number): number => readU53(body, i * U53_BYTES);
+  return {
+    lastSlot: number(0),
+    latestMs: number(1),
+    completeMs: number(2),
+    revision: number(3),
+    sha256: body.subarray(END_NUMBERS * U53_BYTES),
+  };
+}
+
+export function damagedLog(message: string): ArchiveError {
+  return new ArchiveError('damaged', message);
+}
+
+function newer(what: string): ArchiveError {
+  return new ArchiveError('newer-format', `a newer version of kvd wrote it: it has ${what}`);
+}

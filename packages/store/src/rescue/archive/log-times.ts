@@ -1,0 +1,100 @@
+/** Finds the slot that was the last one at some time. */
+import type { Slot } from '@kvd/paxos';
+import { type Stamp, searchByTime, timeText } from '../../running/index.js';
+import { ArchiveError } from './archive-error.js';
+import type { ArchiveFolder } from './folder.js';
+import { stampOf } from './log-format.js';
+import { readPart } from './parts.js';
+import { notInArchive, type Part, type Stretch } from './timeline.js';
+
+/** The times of a batch. */
+export interface SlotStamp extends Stamp {
+  readonly slot: Slot;
+}
+
+/** What was done up to some time. */
+export interface SlotsAt {
+  /** The last slot; several, ascending, where that cannot be decided. */
+  readonly slots: readonly Slot[];
+  /** It may also be before the beginning of the archive. */
+  readonly mayBeOlder: boolean;
+  /** When a batch was proposed. */
+  readonly timeOf: (stamp: Stamp) => number;
+}
+
+/** @throws ArchiveError out-of-range, damaged */
+export async function slotsAt(
+  folder: ArchiveFolder,
+  stretches: readonly Stretch[],
+  atMs: number,
+): Promise<SlotsAt> {
+  const parts = stretches.flatMap((stretch) => stretch.parts);
+  /** The batches of a part, without those that the part before has, too. */
+  async function* batches(at: number): AsyncGenerator<SlotStamp> {
+    const { last = 0 } = parts[at - 1] ?? {};
+    for await (const item of readPart(folder, parts[at] as Part)) {
+      const stamp = item.type === 'entry' && item.slot > last && stampOf(item.value);
+      if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
+    }
+  }
+  /** Slots that cannot be read. They matter only if the moment may be among them. */
+  const damages: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
+  const { stamps, timesMs, found } = await searchByTime<SlotStamp>(
+    {
+      count: parts.length,
+      first: async (part) => {
+        try {
+          for await (const stamp of batches(part)) return stamp;
+        } catch (error) {
+          ifDamaged(error);
+        }
+        return undefined;
+      },
+      all: async (part) => {
+        const all: SlotStamp[] = [];
+        const { completeMs, last: end } = parts[part] as Part;
+        try {
+          for await (const stamp of batches(part)) {
+            // The times are those of a tick, so many batches have the same.
+            if (all.at(-1)?.wallMs === stamp.wallMs) all.pop();
+            all.push(stamp);
+          }
+        } catch (error) {
+          damages.push({
+            after: all.at(-1)?.slot ?? parts[part - 1]?.last ?? 0,
+            end,
+            error: ifDamaged(error),
+          });
+        }
+        const last = all.at(-1);
+        return { stamps: all, other: last && completeMs > 0 ? { ...last, wallMs: completeMs } : undefined };
+      },
+    },
+    undefined,
+    atMs,
+  );
+  const timeOf = ({ clusterMs, wallMs }: Stamp): number => {
+    const index = stamps.findIndex((stamp) => stamp.clusterMs === clusterMs && stamp.wallMs === wallMs);
+    return timesMs[index] ?? wallMs;
+  };
+  const first = stretches[0]?.bases[0];
+  const slots = found.flatMap((index) => {
+    const nextSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
+    // What was done last may be older than the archive.
+    const isOfBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
+    const slot = Math.max(stamps[index]?.slot ?? 0, isOfBase ? first.slot : 0);
+    const stretch = stretches.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
+    const { lastSlot = 0, completeMs = 0 } = stretch ?? {};
+    if (slot > lastSlot || (nextSlot > lastSlot && atMs > completeMs)) return [];
+    const damage = damages.find(({ after, end }) => slot < end && after + 1 < nextSlot);
+    if (damage !== undefined) throw damage.error;
+    return [slot];
+  });
+  if (slots.length === 0) throw notInArchive(stretches, timeText(atMs));
+  return { slots, mayBeOlder: slots.length < found.length, timeOf };
+}
+
+function ifDamaged(error: unknown): ArchiveError {
+  if (error instanceof ArchiveError) return error;
+  throw error;
+}

@@ -1,0 +1,127 @@
+/**
+ * Which moments an archive can bring back. A **stretch** is a log without a gap, with the bases in it: every moment from the
+ * first base on can be restored. Pure.
+ */
+import type { Slot } from '@kvd/paxos';
+import type { Revision } from '@kvd/protocol';
+import { timeText } from '../../running/index.js';
+import { ArchiveError } from './archive-error.js';
+import type { BaseName, PartName, Progress } from './folder.js';
+
+export interface Base extends BaseName {
+  readonly revision: Revision;
+  /** When it was taken. */
+  readonly wallMs: number;
+  /** The version of kvd whose code made the state. */
+  readonly version: string;
+  readonly bytes: number;
+}
+
+export interface Part extends PartName {
+  readonly latestMs: number;
+  readonly completeMs: number;
+  readonly revision: Revision;
+  readonly bytes: number;
+}
+
+export interface Stretch {
+  /** Ascending, at least one. */
+  readonly bases: readonly Base[];
+  /** Ascending, each where the one before ends. */
+  readonly parts: readonly Part[];
+  readonly lastSlot: Slot;
+  /** The highest revision that is known to be in it. */
+  readonly revision: Revision;
+  /** May there be higher revisions? */
+  readonly isOpen: boolean;
+  /** Everything that was chosen between the first base and this time is in the archive. */
+  readonly completeMs: number;
+}
+
+/** The moment to bring back: right after a revision or a slot. With neither field: the newest. */
+export interface Moment {
+  readonly revision?: Revision | undefined;
+  readonly slot?: Slot | undefined;
+}
+
+/** Returns the stretches, ascending. Parts without an earlier base are left out. */
+export function stretchesOf(
+  bases: readonly Base[],
+  parts: readonly Part[],
+  progress: Progress | null = null,
+): Stretch[] {
+  const chains: { first: Slot; last: Slot; parts: Part[]; bases: Base[] }[] = [];
+  const ordered = [...parts].sort((a, b) => a.first - b.first || b.last - a.last);
+  for (const part of ordered) {
+    const chain = chains.at(-1);
+    // Joined parts may still lie beside those that they are made of.
+    if (chain !== undefined && part.last <= chain.last) continue;
+    // Parts may overlap: the second one came from a replica that was behind.
+    if (chain !== undefined && part.first <= chain.last + 1) {
+      chain.parts.push(part);
+      chain.last = part.last;
+    } else chains.push({ first: part.first, last: part.last, parts: [part], bases: [] });
+  }
+  for (const base of [...bases].sort((a, b) => a.slot - b.slot)) {
+    const chain = chains.find(({ first, last }) => first <= base.slot + 1 && base.slot <= last);
+    if (chain !== undefined) chain.bases.push(base);
+    else chains.push({ first: base.slot + 1, last: base.slot, parts: [], bases: [base] });
+  }
+  return chains
+    .filter((chain) => chain.bases.length > 0)
+    .sort((a, b) => a.first - b.first)
+    .map((chain, i, { length }) => {
+      const all = [...chain.bases, ...chain.parts];
+      // While nothing new is in the log, no part is written. Then `progress` says that the archive is up to
+      // date.
+      const isQuiet = progress !== null && i === length - 1 && progress.slot <= chain.last;
+      return {
+        bases: chain.bases,
+        parts: chain.parts,
+        lastSlot: chain.last,
+        revision: all.reduce((most, { revision }) => Math.max(most, revision), 0),
+        isOpen: chain.parts.at(-1)?.revision === 0,
+        // Later bases do not count: the clock of their replica may have been ahead.
+        completeMs: Math.max(
+          isQuiet ? progress.completeMs : 0,
+          chain.bases[0]?.wallMs ?? 0,
+          chain.parts.at(-1)?.completeMs ?? 0,
+        ),
+      };
+    });
+}
+
+export interface Way {
+  readonly base: Base;
+  readonly stretch: Stretch;
+}
+
+/** The stretch that has the moment, and the base to begin with. @throws ArchiveError out-of-range */
+export function wayTo(stretches: readonly Stretch[], { revision, slot }: Moment): Way {
+  const stretch =
+    revision === undefined
+      ? stretches.findLast(({ bases }) => slot === undefined || (bases[0]?.slot ?? 0) <= slot)
+      : stretches.findLast(({ bases }) => (bases[0]?.revision ?? 0) <= revision);
+  if (stretch === undefined || (revision !== undefined && revision > stretch.revision && !stretch.isOpen))
+    throw notInArchive(stretches, `revision ${revision ?? 0}`);
+  const { bases } = stretch;
+  const isBefore = (base: Base): boolean =>
+    revision === undefined ? slot === undefined || base.slot < slot : base.revision < revision;
+  return { stretch, base: bases.findLast(isBefore) ?? (bases[0] as Base) };
+}
+
+export function notInArchive(stretches: readonly Stretch[], what: string): ArchiveError {
+  const has =
+    stretches.length === 0 ? 'has no base yet' : `does not have ${what}: it has ${rangesText(stretches)}`;
+  return new ArchiveError('out-of-range', `the archive ${has}`);
+}
+
+function rangesText(stretches: readonly Stretch[]): string {
+  return stretches
+    .map(({ bases: [first], revision, completeMs }) => {
+      const fromMs = first?.wallMs ?? 0;
+      const times = `${timeText(fromMs)} to ${timeText(completeMs)}`;
+      return `${times} (revision ${first?.revision ?? 0} to ${revision})`;
+    })
+    .join(', and ');
+}

@@ -1,0 +1,180 @@
+/**
+ * The bytes of a backup file (docs/BACKUP.md):
+ *
+ *     magic (11): "kvd backup\n"
+ *     block, block, … (blocks.ts)
+ *
+ *     kind 1, first        header, MessagePack: [1, cluster id, replica id, wall ms, compact revision, state head]
+ *                          format 2, from LEVEL_OF_FORMAT_2 on and for archives: [2, level of the cluster, version of kvd,
+ *                          cluster id, …, compact revision, leader, state head]
+ *     kind 2, any number   records: a part of the stream of a snapshot (snapshot.ts), between two of its items
+ *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
+ *
+ * Numbers are big-endian. Records are as on disk, each with its checksum. The history is left out, and the
+ * head says that nothing below its revision can be read.
+ *
+ * The hash in the trailer shows a block that is missing, repeated or from another file. The content hash in the
+ * head is compared with that of the records.
+ */
+import { type ClusterId, levelOf, type ReplicaId } from '@kvd/paxos';
+import {
+  ID,
+  LEVEL,
+  MsgpackReader,
+  MsgpackWriter,
+  packed,
+  REPLICA_ID_MAX,
+  type Revision,
+} from '@kvd/protocol';
+import { type LeaderBallot, NO_LEADER } from '@kvd/replica';
+import { BLOCK_HEADER_BYTES, blockOf, bodyLength, openBlock } from '../../bytes/blocks.js';
+import { readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
+import { leaderFields, type StateHead, stateHeadCodec } from '../../running/index.js';
+import { BackupError } from './backup-errors.js';
+
+export const BACKUP_MAGIC = Buffer.from('kvd backup\n');
+/** The highest format that this program reads. */
+export const BACKUP_FORMAT = 2;
+/**
+ * Programs that know format 1 alone know no higher level than 4. They would take the level for damage, so they are told
+ * by the format. From format 2 on, the level itself tells.
+ */
+const LEVEL_OF_FORMAT_2 = 5;
+
+/** Blocks are about a page long, and single records are much smaller than this limit. */
+export const BLOCK_BYTES_MAX = 16 * 1024 * 1024;
+export const SHA256_BYTES = 32;
+const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
+const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
+const HEADER_FIELDS_MAX = 24;
+const VERSION_BYTES_MAX = 64;
+
+export type BlockKind = 'header' | 'records' | 'trailer';
+const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
+
+/** Where and when the backup was taken. */
+export interface BackupHeader {
+  /** The version of kvd that made it. Format 1 does not tell: ''. */
+  readonly version: string;
+  readonly clusterId: ClusterId;
+  /** The replica that made it. */
+  readonly replicaId: ReplicaId;
+  /** The time of the backup, by the clock of that replica's machine. */
+  readonly wallMs: number;
+  /** The oldest revision that the cluster could read at that time. The backup itself has no history. */
+  readonly compactRevision: Revision;
+  /** The highest ballot of the batches applied. Who replays the log from here on needs it. Format 1 does not tell. */
+  readonly leader: LeaderBallot;
+  /** Slot, revision, hashes, keys, configurations and retention, without the history. */
+  readonly head: StateHead;
+}
+
+export interface BackupTrailer {
+  readonly records: number;
+  readonly keys: number;
+  /** Hash of every byte before the trailer. */
+  readonly sha256: Buffer;
+}
+
+export interface Block {
+  readonly kind: BlockKind;
+  readonly body: Buffer;
+}
+
+const writer = new MsgpackWriter();
+const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
+  clusterId: ID,
+  replicaId: REPLICA_ID_MAX,
+  wallMs: Number.MAX_SAFE_INTEGER,
+  compactRevision: Number.MAX_SAFE_INTEGER,
+});
+
+export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
+  return blockOf(KINDS.indexOf(kind) + 1, body);
+}
+
+/**
+ * The length of the block that begins here; null if more bytes are needed.
+ * @throws BackupError damaged
+ */
+export function blockLength(bytes: Buffer): number | null {
+  const length = bodyLength(bytes);
+  if (length === null) return null;
+  if (length > BLOCK_BYTES_MAX) throw damagedBackup(`a block claims to have ${length} bytes`);
+  return BLOCK_HEADER_BYTES + length;
+}
+
+/** @throws BackupError damaged */
+export function decodeBlock(block: Buffer): Block {
+  const opened = openBlock(block);
+  if (opened === null) throw damagedBackup('a block fails its checksum');
+  const kind = KINDS[opened.kind - 1];
+  if (kind === undefined) throw damagedBackup('a block has an unknown kind');
+  return { kind, body: opened.body };
+}
+
+/** @param forArchive the log will be replayed on this state, so nothing of its head may be missing */
+export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
+  writer.begin();
+  const level = levelOf(header.head.configurations.at(-1)?.configuration);
+  const format = level >= LEVEL_OF_FORMAT_2 || forArchive ? 2 : 1;
+  writer.array(HEADER_FIELDS[format]);
+  writer.uint(format);
+  if (format === 2) {
+    writer.uint(level);
+    writer.cutStr(header.version, VERSION_BYTES_MAX);
+  }
+  origin.write(writer, header);
+  if (format === 2) leaderFields.write(writer, header.leader);
+  stateHeadCodec.write(writer, header.head);
+  return writer.finish();
+}
+
+/** @throws BackupError damaged, newer-format */
+export function decodeBackupHeader(body: Buffer): BackupHeader {
+  const reader = new MsgpackReader(body);
+  try {
+    const fields = reader.readArrayHeader(HEADER_FIELDS_MAX, 'backup header');
+    const format = reader.readUint('format');
+    // The block's checksum was right, so this is not damage.
+    if ((format !== 1 && format !== 2) || fields !== HEADER_FIELDS[format])
+      throw newer(`format ${format}, this program reads formats up to ${BACKUP_FORMAT}`);
+    const level = format === 1 ? 0 : reader.readUint('level');
+    if (level > LEVEL) throw newer(`level ${level}, this program knows levels up to ${LEVEL}`);
+    const version = format === 1 ? '' : reader.readStr('version', VERSION_BYTES_MAX);
+    const from = origin.read(reader);
+    const leader = format === 1 ? NO_LEADER : leaderFields.read(reader);
+    const header = { version, ...from, leader, head: stateHeadCodec.read(reader) };
+    reader.end('backup header');
+    return header;
+  } catch (error) {
+    if (error instanceof BackupError) throw error;
+    throw damagedBackup(error instanceof Error ? error.message : String(error));
+  }
+}
+
+function newer(what: string): BackupError {
+  return new BackupError('newer-format', `a newer version made the backup: it has ${what}`);
+}
+
+export function encodeTrailer({ records, keys, sha256 }: BackupTrailer): Buffer {
+  const body = Buffer.alloc(TRAILER_BYTES);
+  writeU53(body, records, 0);
+  writeU53(body, keys, U53_BYTES);
+  sha256.copy(body, 2 * U53_BYTES);
+  return body;
+}
+
+/** @throws BackupError damaged */
+export function decodeTrailer(body: Buffer): BackupTrailer {
+  if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has a wrong length');
+  return {
+    records: readU53(body, 0),
+    keys: readU53(body, U53_BYTES),
+    sha256: body.subarray(2 * U53_BYTES),
+  };
+}
+
+export function damagedBackup(message: string): BackupError {
+  return new BackupError('damaged', `the backup is damaged: ${message}`);
+}

@@ -1,0 +1,86 @@
+/**
+ * Runs inspect-main.ts in a process of its own, and waits for a disk that does not answer. LevelDB may end the process
+ * at a damaged table: what it reported until then counts. When something else ended it, it begins again.
+ */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import { decodeConfigurations, decodeLogEntry } from '@kvd/replica';
+import { setTimeout } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { asStoreError } from '../../errors.js';
+import { type Patience, readInProcess } from '../../running/index.js';
+import { RecoverError, type RecoverErrorKind } from './recover-error.js';
+import type { Salvaged } from './salvage.js';
+
+/** The built file, also when this module runs from its source. */
+const MAIN = fileURLToPath(new URL('../../../dist/rescue/recover/inspect-main.js', import.meta.url));
+/** A child at work prints a line at least this often. */
+export const ALIVE_MS = 5_000;
+const SILENT_MS_MAX = 60_000;
+const PAUSE_MS = 2_000;
+
+/** A line that the child prints. Bytes are base64. */
+export interface Finding {
+  /** What it reads now. */
+  readonly at?: string;
+  /** The child could not write its result. */
+  readonly failure?: string;
+  readonly copied?: true;
+  /** The directory cannot be copied. `away`: its disk does not answer. */
+  readonly refused?: { readonly kind: RecoverErrorKind | 'away'; readonly message: string };
+  readonly entry?: string;
+  readonly log?: Omit<Salvaged, 'configurations'> & { readonly configurations: string };
+}
+
+/** Makes a private copy (private-copy.ts) in `target`. @throws RecoverError */
+export async function copyInChild(directory: string, target: string, patience: Patience): Promise<void> {
+  for (;;) {
+    const found = await runChild([target, 'copy', directory], patience);
+    const refused = found.find((finding) => finding.refused !== undefined)?.refused;
+    if (found.some(({ copied }) => copied)) return;
+    if (refused === undefined)
+      throw new RecoverError('io', `${directory} cannot be copied: the process crashed`);
+    if (refused.kind !== 'away') throw new RecoverError(refused.kind, refused.message);
+    patience.onWait?.(refused.message);
+    await setTimeout(PAUSE_MS, undefined, { signal: patience.signal });
+  }
+}
+
+/** What can still be read of the copy's log, from `fromSlot` on. */
+export async function salvageCopy(
+  copy: string,
+  fromSlot: Slot,
+  patience: Patience,
+): Promise<Salvaged & { readonly accepted: readonly LogEntry[] }> {
+  const found = await runChild([copy, 'salvage', String(fromSlot)], patience);
+  const accepted = found.flatMap(({ entry }) =>
+    entry === undefined ? [] : [decodeLogEntry(Buffer.from(entry, 'base64'))],
+  );
+  const log = found.find((finding) => finding.log !== undefined)?.log;
+  if (log === undefined)
+    return { identity: null, promised: null, chosenThrough: 0, configurations: [], accepted };
+  const configurations = decodeConfigurations(Buffer.from(log.configurations, 'base64'));
+  return { ...log, configurations, accepted };
+}
+
+/**
+ * Copies the undamaged records of the copy's state into a database in `target` (sift.ts).
+ * @throws StoreError `target` cannot be written
+ */
+export async function siftCopy(copy: string, target: string, patience: Patience): Promise<void> {
+  for (const end of ['first', 'last']) {
+    const found = await runChild([copy, 'sift', target, end], patience);
+    const failed = found.find(({ failure }) => failure !== undefined);
+    if (failed !== undefined) throw asStoreError(new Error(failed.failure));
+  }
+}
+
+async function runChild(words: readonly string[], patience: Patience): Promise<readonly Finding[]> {
+  for (;;) {
+    const found: Finding[] = [];
+    const reading = { ...patience, args: [MAIN, ...words], silentMsMax: SILENT_MS_MAX };
+    const { type, how } = await readInProcess({ ...reading, onLine: (line) => found.push(line) });
+    if (type !== 'stopped') return found;
+    patience.onWait?.(`a process that reads the copies ended early (${how})`);
+    await setTimeout(PAUSE_MS, undefined, { signal: patience.signal });
+  }
+}

@@ -1,0 +1,104 @@
+/**
+ * Reads a private copy in a process of its own, because LevelDB may end the process at a damaged table.
+ *
+ *     node inspect-main.js COPY copy DIRECTORY     makes the copy
+ *     node inspect-main.js COPY salvage SLOT       reads what is left of a damaged log, from a slot on
+ *     node inspect-main.js COPY sift TARGET END    copies what is left of a damaged state, from its `first` or `last` record on
+ *
+ * It prints one JSON object a line (inspect-child.ts).
+ */
+import { encodeConfigurations, encodeLogEntry } from '@kvd/replica';
+import { Level } from 'level';
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { levelOptions } from '../../running/index.js';
+import { asStoreError } from '../../errors.js';
+import { LevelStore } from '../../leveldb/index.js';
+import { ALIVE_MS, type Finding } from './inspect-child.js';
+import { copyPrivately } from './private-copy.js';
+import { RecoverError } from './recover-error.js';
+import { salvageLog } from './salvage.js';
+import { siftState } from './sift.js';
+
+const [copy = '', task, argument = '', end] = process.argv.slice(2);
+
+const onOrphaned = (): void => process.exit(1);
+process.stdin.on('close', onOrphaned).resume();
+// Ctrl-C reaches the whole process group. The parent decides when the child ends.
+process.on('SIGINT', () => {});
+
+function report(finding: Finding): void {
+  process.stdout.write(`${JSON.stringify(finding)}\n`);
+}
+
+/** What an earlier try has left is removed first. */
+async function copyFrom(directory: string): Promise<void> {
+  rmSync(copy, { recursive: true, force: true });
+  try {
+    await copyPrivately(directory, copy, (at) => report({ at }));
+    report({ copied: true });
+  } catch (error) {
+    const kind = error instanceof RecoverError ? error.kind : 'away';
+    report({ refused: { kind, message: asStoreError(error).message } });
+  }
+}
+
+async function salvage(fromSlot: number): Promise<void> {
+  const store = await openAnyhow('log');
+  await new Promise<void>((resolve) => {
+    salvageLog(
+      store,
+      fromSlot,
+      (entry) => report({ entry: base64(encodeLogEntry(entry)) }),
+      (_error, { configurations, ...found }) => {
+        report({ log: { ...found, configurations: base64(encodeConfigurations(configurations)) } });
+        resolve();
+      },
+    );
+  });
+}
+
+async function sift(target: string, backwards: boolean): Promise<void> {
+  try {
+    const sifted = await LevelStore.open(target, { ...levelOptions('state'), createIfMissing: true });
+    const records = await openIfPossible('state');
+    const values = existsSync(join(copy, 'values')) ? await openIfPossible('values') : null;
+    if (records !== null) await siftState({ records, values }, sifted, backwards);
+  } catch (error) {
+    report({ failure: asStoreError(error).message });
+  }
+}
+
+/** Null if nothing can be read. A full disk is an error, because it says nothing about the data. */
+async function openIfPossible(part: 'state' | 'values'): Promise<LevelStore | null> {
+  try {
+    return await openAnyhow(part);
+  } catch (error) {
+    if (asStoreError(error).kind === 'no-space') throw error;
+    return null;
+  }
+}
+
+/** Opens a database of a copy, repaired if necessary. Each record is checked later. */
+async function openAnyhow(part: 'log' | 'state' | 'values'): Promise<LevelStore> {
+  const location = join(copy, part);
+  const options = { ...levelOptions(part), passesOver: true };
+  try {
+    return await LevelStore.open(location, options);
+  } catch {
+    // The types of `level` leave it out, because browsers lack it.
+    await (Level as unknown as { repair(location: string): Promise<void> }).repair(location);
+    return LevelStore.open(location, options);
+  }
+}
+
+function base64(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('base64');
+}
+
+const alive = setInterval(() => report({}), ALIVE_MS);
+if (task === 'copy') await copyFrom(argument);
+else if (task === 'sift') await sift(argument, end === 'last');
+else await salvage(Number(argument));
+clearInterval(alive);
+process.stdin.off('close', onOrphaned).destroy();

@@ -1,0 +1,217 @@
+/**
+ * Reads what a survivor's data directory says, from a private copy: whose it is, what its log proves, and
+ * what its state holds. It is verified as at a start. What can still be read of a damaged log also counts as
+ * evidence (judge.ts).
+ */
+import {
+  type Ballot,
+  type ClusterId,
+  type ConfigurationAt,
+  type Identity,
+  type LogEntry,
+  type Slot,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
+import type { Done } from '@kvd/replica';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import {
+  type DirectoryIdentity,
+  decodeIdentity,
+  type LoadedLog,
+  loadLog,
+  type LoadedState,
+  loadState,
+  type StateHead,
+  type Patience,
+  verifyInChild,
+} from '../../running/index.js';
+import { asStoreError, DirectoryError, damaged, StoreError } from '../../errors.js';
+import { asPromise } from '../../as-promise.js';
+import { openCopy } from './copies.js';
+import { salvageCopy } from './inspect-child.js';
+import type { SurvivorLog } from './judge.js';
+import { RecoverError } from './recover-error.js';
+
+export interface Survivor {
+  /** The path as it was given. */
+  readonly directory: string;
+  /** Path of the private copy. */
+  readonly copy: string;
+  /** Null if nothing readable names it. */
+  readonly identity: Identity | null;
+  /** Empty if it is not known. */
+  readonly clusterId: ClusterId;
+  /** Why its log may have forgotten something; null if it was verified. */
+  readonly logDamage: string | null;
+  readonly promised: Ballot;
+  readonly chosenThrough: Slot;
+  /** Only known of a verified log. */
+  readonly cutThrough: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+  /** Entries above chosenThrough. For a damaged log, see withSalvage. */
+  readonly accepted: readonly LogEntry[];
+  /** Why its state cannot be used; null if it is sound, or if there is none. */
+  readonly stateDamage: string | null;
+  /**
+   * The damage of a state that lacked only its history and was replaced by a copy (damaged-states.ts); null
+   * if there was none.
+   */
+  readonly stateMended: string | null;
+  readonly state: StateHead | null;
+  /** The folder that holds the state with this head, laid out as a data directory. */
+  readonly stateCopy: string;
+}
+
+/** @throws RecoverError io */
+export async function inspect(directory: string, copy: string, patience: Patience): Promise<Survivor> {
+  try {
+    const file = readIdentity(copy);
+    const log = await inspectLog(copy, file.identity, patience);
+    const state = await inspectState(copy, patience);
+    const clusterId =
+      file.identity?.clusterId ||
+      clusterOf(log.configurations) ||
+      clusterOf(state.state?.configurations ?? []);
+    const logDamage = log.logDamage ?? null;
+    return {
+      directory,
+      copy,
+      ...log,
+      logDamage,
+      ...state,
+      stateMended: null,
+      stateCopy: copy,
+      clusterId,
+    };
+  } catch (error) {
+    if (error instanceof DirectoryError || (error instanceof StoreError && error.kind !== 'damaged'))
+      throw new RecoverError('io', `${directory} cannot be read: ${error.message}`);
+    throw error;
+  }
+}
+
+/** Adds what can still be read of a damaged log, from `fromSlot` on. */
+export async function withSalvage(survivor: Survivor, fromSlot: Slot, patience: Patience): Promise<Survivor> {
+  if (survivor.logDamage === null || !existsSync(join(survivor.copy, 'log'))) return survivor;
+  const { identity, promised, chosenThrough, configurations, accepted } = await salvageCopy(
+    survivor.copy,
+    fromSlot,
+    patience,
+  );
+  return {
+    ...survivor,
+    // The log itself is better evidence than the identity file beside it.
+    identity: identity ?? survivor.identity,
+    clusterId: survivor.clusterId || clusterOf(configurations),
+    promised: promised ?? ZERO_BALLOT,
+    chosenThrough,
+    configurations,
+    accepted,
+  };
+}
+
+/** The survivor as evidence for judge(). */
+export function evidenceOf(survivor: Survivor): SurvivorLog {
+  const { logDamage, promised, chosenThrough, cutThrough, state } = survivor;
+  const intact = logDamage === null;
+  const bySlot = new Map<Slot, ConfigurationAt>();
+  for (const at of [...survivor.configurations, ...(state?.configurations ?? [])]) bySlot.set(at.slot, at);
+  return {
+    identity: survivor.identity ?? { replicaId: 0, incarnation: '' },
+    intact,
+    promised,
+    // Entries are removed only after they were applied, so they were chosen, even if the state was lost
+    // later.
+    knownThrough: Math.max(intact ? Math.max(chosenThrough, cutThrough) : 0, state?.appliedThrough ?? 0),
+    claimedThrough: chosenThrough,
+    configurations: [...bySlot.values()],
+    accepted: survivor.accepted,
+  };
+}
+
+type LogPart = Pick<
+  Survivor,
+  'identity' | 'logDamage' | 'promised' | 'chosenThrough' | 'cutThrough' | 'configurations' | 'accepted'
+>;
+
+interface IdentityFile {
+  readonly identity: DirectoryIdentity | null;
+  readonly damage: string | null;
+}
+
+function readIdentity(copy: string): IdentityFile {
+  const text = readText(copy, 'identity.json');
+  if (text === null) return { identity: null, damage: 'the identity file is missing' };
+  try {
+    return { identity: decodeIdentity(text), damage: null };
+  } catch (error) {
+    return { identity: null, damage: asStoreError(error).message };
+  }
+}
+
+async function inspectLog(
+  copy: string,
+  file: DirectoryIdentity | null,
+  patience: Patience,
+): Promise<LogPart> {
+  const named = file === null ? null : { replicaId: file.replicaId, incarnation: file.incarnation };
+  const nothing = {
+    identity: named,
+    promised: ZERO_BALLOT,
+    chosenThrough: 0,
+    cutThrough: 0,
+    configurations: [],
+    accepted: [],
+  };
+  if (existsSync(join(copy, 'formatting')))
+    return { ...nothing, logDamage: 'the formatting of the directory was interrupted' };
+  if (!existsSync(join(copy, 'log'))) return { ...nothing, logDamage: 'log/ is missing' };
+  const condemned = readText(copy, 'log-condemned');
+  const damage = condemned ?? (await verifyInChild(copy, ['log'], patience)).logDamage;
+  if (damage !== null) return { ...nothing, logDamage: damage };
+  const { recovered } = await loadFrom<LoadedLog>(copy, 'log', loadLog);
+  const { identity, promised, chosenThrough, cutThrough, configurations, accepted } = recovered;
+  const isForeign = named !== null && named.incarnation !== identity.incarnation;
+  const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
+  return { identity, logDamage, promised, chosenThrough, cutThrough, configurations, accepted };
+}
+
+async function inspectState(
+  copy: string,
+  patience: Patience,
+): Promise<Pick<Survivor, 'state' | 'stateDamage'>> {
+  if (!existsSync(join(copy, 'state'))) return { state: null, stateDamage: null };
+  const stateDamage =
+    readText(copy, 'state-condemned') ??
+    (await verifyInChild(copy, ['state'], patience, { task: 'records' })).stateDamage;
+  if (stateDamage !== null) return { state: null, stateDamage };
+  const { head } = await loadFrom<LoadedState>(copy, 'state', loadState);
+  return { state: head, stateDamage: null };
+}
+
+/** Loads a part that another process has just verified. */
+async function loadFrom<T>(
+  copy: string,
+  part: 'log' | 'state',
+  load: (store: OrderedStore, done: Done<T | null>) => void,
+): Promise<T> {
+  const store = await openCopy(copy, part);
+  try {
+    const loaded = await asPromise<T | null>((done) => load(store, done));
+    if (loaded === null) throw damaged(`${part}/ could not be loaded`);
+    return loaded;
+  } finally {
+    await new Promise<void>((done) => store.close(() => done()));
+  }
+}
+
+function clusterOf(configurations: readonly ConfigurationAt[]): ClusterId {
+  return configurations[0]?.configuration.clusterId ?? '';
+}
+
+function readText(copy: string, name: string): string | null {
+  const path = join(copy, name);
+  return existsSync(path) ? readFileSync(path, 'utf8') : null;
+}

@@ -1,0 +1,182 @@
+/**
+ * Recovers a cluster that lost its majority: makes a plan from the data directories of the survivors, and a
+ * new cluster if that is wanted. The originals are read once, under their locks, and never opened or written
+ * (private-copy.ts).
+ */
+import { levelOf } from '@kvd/paxos';
+import { randomBytes } from 'node:crypto';
+import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { asPromise } from '../../as-promise.js';
+import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
+import { SLOT_STEP } from '../seed/seed-state.js';
+import { salvageOne, withoutDamagedHistory } from './damaged-states.js';
+import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
+import type { Patience } from '../../running/index.js';
+import { copyInChild } from './inspect-child.js';
+import { type Judgement, judge } from './judge.js';
+import { describePlan, type RecoveryPlan } from './plan.js';
+import { RecoverError } from './recover-error.js';
+import { baseOf, type Replayed, reachOf, replay } from './replay.js';
+
+export interface RecoveryOptions extends Patience {
+  /** Folder for the private copies, which are as large as the directories. Default: the system's. */
+  readonly scratch?: string;
+}
+
+export interface NewCluster {
+  /** An empty or new folder, in which the members' data directories are made. */
+  readonly directory: string;
+  readonly members: readonly SeedMember[];
+  readonly revisionStep: number;
+}
+
+export interface Recovery {
+  readonly plan: RecoveryPlan;
+  /** Makes the new cluster. @throws RecoverError unrecoverable; BackupError, StoreError as seedDirectories */
+  seed(cluster: NewCluster): Promise<SeededCluster>;
+  /** Removes the private copies. */
+  close(): Promise<void>;
+}
+
+/** @throws RecoverError a directory cannot be used, or they do not belong together */
+export async function openRecovery(
+  directories: readonly string[],
+  { scratch = tmpdir(), ...patience }: RecoveryOptions = {},
+): Promise<Recovery> {
+  refuseTwice(directories);
+  const place = mkdtempSync(join(scratch, 'kvd-recover-'));
+  try {
+    const { survivors, judgement } = await judgeAll(await inspectAll(directories, place, patience), patience);
+    const replayed = (await replayIfPossible(survivors, judgement, place)) ?? (await salvageOne(survivors));
+    const plan = describePlan(survivors, judgement, replayed);
+    return {
+      plan,
+      seed: (cluster) => seed(plan, replayed, cluster),
+      async close() {
+        if (replayed !== null) await asPromise<void>((done) => replayed.state.close(done));
+        rmSync(place, { recursive: true, force: true });
+      },
+    };
+  } catch (error) {
+    rmSync(place, { recursive: true, force: true });
+    throw error;
+  }
+}
+
+async function inspectAll(
+  directories: readonly string[],
+  place: string,
+  patience: Patience,
+): Promise<Survivor[]> {
+  const found: Survivor[] = [];
+  for (const [index, directory] of directories.entries()) {
+    const copy = join(place, String(index + 1));
+    await copyInChild(directory, copy, patience);
+    found.push(await inspect(directory, copy, patience));
+  }
+  // Only entries above this slot are needed of a damaged log.
+  const knownThrough = Math.max(0, ...found.map((survivor) => evidenceOf(survivor).knownThrough));
+  const survivors: Survivor[] = [];
+  for (const survivor of found) survivors.push(await withSalvage(survivor, knownThrough + 1, patience));
+  refuseStrangers(survivors);
+  return survivors;
+}
+
+interface Judged {
+  readonly survivors: readonly Survivor[];
+  readonly judgement: Judgement;
+}
+
+/** Judges the logs. Examines damaged states if no sound one reaches the last known slot. */
+async function judgeAll(found: readonly Survivor[], patience: Patience): Promise<Judged> {
+  const judgement = judge(found.map(evidenceOf));
+  const through = reachOf(baseOf(found, judgement)?.state?.appliedThrough ?? 0, found, judgement);
+  if (through > 0 && through >= judgement.knownThrough) return { survivors: found, judgement };
+  const survivors = await withoutDamagedHistory(found, patience);
+  return { survivors, judgement: judge(survivors.map(evidenceOf)) };
+}
+
+function refuseTwice(directories: readonly string[]): void {
+  const seen = new Set<string>();
+  for (const directory of directories) {
+    const path = realPath(directory);
+    if (seen.has(path)) throw new RecoverError('twice', `${directory} is given twice`);
+    seen.add(path);
+  }
+}
+
+function realPath(directory: string): string {
+  try {
+    return realpathSync(directory);
+  } catch {
+    return resolve(directory);
+  }
+}
+
+/**
+ * Refuses directories of different clusters, and two of the same incarnation: one of those is older and has
+ * forgotten promises.
+ */
+function refuseStrangers(survivors: readonly Survivor[]): void {
+  const named = survivors.filter(({ clusterId }) => clusterId !== '');
+  const other = named.find(({ clusterId }) => clusterId !== named[0]?.clusterId);
+  if (other !== undefined) {
+    const [first] = named;
+    throw new RecoverError(
+      'other-cluster',
+      `${first?.directory} belongs to cluster ${first?.clusterId}, ${other.directory} to ${other.clusterId}`,
+    );
+  }
+  const owners = new Map<string, string>();
+  for (const { identity, directory } of survivors) {
+    if (identity === null) continue;
+    const name = `replica ${identity.replicaId}, incarnation ${identity.incarnation}`;
+    const owner = owners.get(name);
+    if (owner !== undefined)
+      throw new RecoverError(
+        'twice',
+        `${owner} and ${directory} both belong to ${name}: give only the newer one`,
+      );
+    owners.set(name, directory);
+  }
+}
+
+async function replayIfPossible(
+  survivors: readonly Survivor[],
+  judgement: Judgement,
+  place: string,
+): Promise<Replayed | null> {
+  try {
+    return await replay(survivors, judgement, place);
+  } catch (error) {
+    if (error instanceof RecoverError && error.kind === 'unrecoverable') return null;
+    throw error;
+  }
+}
+
+async function seed(
+  plan: RecoveryPlan,
+  replayed: Replayed | null,
+  { directory, members, revisionStep }: NewCluster,
+): Promise<SeededCluster> {
+  if (replayed === null)
+    throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be made');
+  const { state } = replayed;
+  const snapshot = await asPromise<Parameters<typeof seedDirectories>[1]['snapshot']>((done) =>
+    state.openFlushed('present', done),
+  );
+  return seedDirectories(directory, {
+    clusterId: randomBytes(16).toString('hex'),
+    members,
+    // Sessions and leases are named by log positions. The lost members may have used some above the known
+    // slots.
+    slot: Math.max(state.appliedThrough, plan.knownThrough) + SLOT_STEP,
+    snapshot,
+    revisionStep,
+    alpha: plan.alpha,
+    acceptQuorum: 0,
+    level: levelOf(state.configurations.at(-1)?.configuration),
+  });
+}

@@ -1,0 +1,181 @@
+/**
+ * Builds the recovered state. It begins with the state of the survivor from which the logs reach furthest,
+ * and applies the chosen and kept slots to it (judge.ts). It works on private copies, with KvState as on a
+ * replica.
+ */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import { PAGE_BYTES_MAX } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import { join } from 'node:path';
+import {
+  decodeSlot,
+  loadLog,
+  OrderedLogStore,
+  DiskSideFile,
+  type KvState,
+  applyOffline,
+  flushOffline,
+} from '../../running/index.js';
+import { damaged } from '../../errors.js';
+import { asPromise } from '../../as-promise.js';
+import { createState, openCopy, openState } from './copies.js';
+import type { Survivor } from './inspect.js';
+import type { Judgement } from './judge.js';
+import { RecoverError } from './recover-error.js';
+import type { SalvagedState } from './salvage-state.js';
+
+/** Number of changed keys after which the state is flushed. */
+const FLUSH_KEYS = 1000;
+/** Number of slots that are searched backwards for a batch with a time. */
+const TIME_SLOTS = 64;
+
+export interface SalvagedFrom extends SalvagedState {
+  /** The data directory whose damaged state it was. */
+  readonly directory: string;
+}
+
+export interface Replayed {
+  readonly state: KvState;
+  /** The survivor with whose state it began; null if it began at slot 1. */
+  readonly base: Survivor | null;
+  readonly baseSlot: Slot;
+  /** The revision after each slot, from knownThrough on. If the state ends earlier, after its last slot. */
+  readonly revisions: ReadonlyMap<Slot, number>;
+  /** When the last batch through knownThrough was proposed; null if no log has it any more. */
+  readonly wallMs: number | null;
+  /** What is missing in the state, if it was salvaged from a damaged one; null if it is complete. */
+  readonly salvaged: SalvagedFrom | null;
+}
+
+/** The last slot that the logs can bring a state of `appliedThrough` to. */
+export function reachOf(appliedThrough: Slot, survivors: readonly Survivor[], judgement: Judgement): Slot {
+  let reach = appliedThrough;
+  for (;;) {
+    const next = logFor(survivors, reach + 1);
+    if (next === undefined) break;
+    reach = next.chosenThrough;
+  }
+  return reach < judgement.knownThrough ? reach : Math.max(reach, judgement.keepThrough);
+}
+
+/**
+ * The survivor to begin with: the one from whose state the logs reach furthest, then the one with the highest
+ * state. Null means an empty state.
+ */
+export function baseOf(survivors: readonly Survivor[], judgement: Judgement): Survivor | null {
+  const slotOf = (survivor: Survivor | null): Slot => survivor?.state?.appliedThrough ?? 0;
+  const candidates = [null, ...survivors.filter(({ state }) => state !== null)];
+  const reach = (survivor: Survivor | null): Slot => reachOf(slotOf(survivor), survivors, judgement);
+  return candidates.reduce((best, next) => {
+    const order = reach(next) - reach(best);
+    return order > 0 || (order === 0 && slotOf(next) > slotOf(best)) ? next : best;
+  }, null);
+}
+
+/**
+ * The caller must close the state.
+ * @throws RecoverError unrecoverable: there is no state, and no log that goes back to slot 1
+ */
+export async function replay(
+  survivors: readonly Survivor[],
+  judgement: Judgement,
+  scratch: string,
+): Promise<Replayed> {
+  const base = baseOf(survivors, judgement);
+  const baseSlot = base?.state?.appliedThrough ?? 0;
+  const through = reachOf(baseSlot, survivors, judgement);
+  if (through === 0)
+    throw new RecoverError(
+      'unrecoverable',
+      'no survivor has a sound state, or a log that goes back to its beginning',
+    );
+  const state = base === null ? await createState(scratch) : await openState(base.stateCopy);
+  const logs = new Logs();
+  try {
+    const revisions = new Map<Slot, number>();
+    const note = (): void => {
+      if (state.appliedThrough >= Math.min(judgement.knownThrough, through))
+        revisions.set(state.appliedThrough, state.revision);
+    };
+    note();
+    while (state.appliedThrough < through) {
+      const page = await nextEntries(logs, survivors, judgement, state.appliedThrough + 1);
+      for (const entry of page) {
+        await applyOffline(state, entry);
+        if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
+        note();
+      }
+    }
+    await flushOffline(state);
+    const wallMs = await lastWallMs(logs, survivors, judgement.knownThrough);
+    return { state, base, baseSlot, revisions, wallMs, salvaged: null };
+  } catch (error) {
+    await asPromise<void>((done) => state.close(done));
+    throw error;
+  } finally {
+    await logs.close();
+  }
+}
+
+/** A survivor whose verified log has the slot and knows that its value is chosen. */
+function logFor(survivors: readonly Survivor[], slot: Slot): Survivor | undefined {
+  return survivors.find(
+    ({ logDamage, cutThrough, chosenThrough }) =>
+      logDamage === null && cutThrough < slot && slot <= chosenThrough,
+  );
+}
+
+async function nextEntries(
+  logs: Logs,
+  survivors: readonly Survivor[],
+  judgement: Judgement,
+  slot: Slot,
+): Promise<readonly LogEntry[]> {
+  const survivor = logFor(survivors, slot);
+  if (survivor !== undefined) return logs.read(survivor, slot, survivor.chosenThrough);
+  const entry = judgement.slots[slot - judgement.knownThrough - 1]?.entry;
+  if (!entry) throw damaged(`slot ${slot} is out of reach`);
+  return [entry];
+}
+
+/** The logs of the private copies. Each is opened when it is first read. */
+class Logs {
+  private readonly open = new Map<Survivor, OrderedLogStore>();
+
+  async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly LogEntry[]> {
+    const log = this.open.get(survivor) ?? (await this.openLog(survivor));
+    const entries = await asPromise<LogEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
+    if (entries.length === 0) throw damaged(`slot ${from} is missing in the log of ${survivor.directory}`);
+    return entries;
+  }
+
+  async close(): Promise<void> {
+    for (const log of this.open.values()) await asPromise<void>((done) => log.close(done));
+  }
+
+  private async openLog(survivor: Survivor): Promise<OrderedLogStore> {
+    const store = await openCopy(survivor.copy, 'log');
+    const loaded = await asPromise((done: Done<Parameters<Parameters<typeof loadLog>[1]>[1]>) =>
+      loadLog(store, done),
+    );
+    if (loaded === null) throw damaged(`the log of ${survivor.directory} could not be loaded`);
+    const side = new DiskSideFile(join(survivor.copy, 'acknowledged'));
+    // The log needs no verification here: it was verified before, and is never written to.
+    const log = new OrderedLogStore({ store, side, verify: (done) => done(null, undefined) }, loaded);
+    this.open.set(survivor, log);
+    return log;
+  }
+}
+
+async function lastWallMs(logs: Logs, survivors: readonly Survivor[], through: Slot): Promise<number | null> {
+  const survivor = logFor(survivors, through);
+  if (survivor === undefined) return null;
+  let from = Math.max(survivor.cutThrough + 1, through - TIME_SLOTS + 1);
+  let wallMs: number | null = null;
+  while (from <= through) {
+    const page = await logs.read(survivor, from, through);
+    for (const { value } of page) if (value.type === 'batch') wallMs = decodeSlot(value.bytes).wallMs;
+    from += page.length;
+  }
+  return wallMs;
+}

@@ -1,0 +1,276 @@
+/**
+ * Makes a new state from the undamaged records of a damaged one (sift.ts).
+ *
+ * If the content hash in its head shows that all present records are there, only the history was damaged, and
+ * the new state is as good as a sound one. Otherwise it has holes. Then each record that is kept must be true
+ * by itself:
+ *
+ * - A **key** is kept if its record is undamaged and no later change of it is known. If the newer record is
+ *   lost, LevelDB may show the one before, or a key that was deleted. The history shows that, as far back as
+ *   it goes.
+ * - A **lease** gets its full time again. If its record is lost, it has ended, and its keys are removed as
+ *   usual.
+ * - An **idempotency key** is kept with its result.
+ * - A **journal** goes on far above all numbers that are known (journals.ts), since its last one may be lost.
+ * - All **sessions** have ended. If one of their results was missing, a retry would be applied twice, and
+ *   nobody can say that none is. A client that uses such a session is told that it has ended.
+ */
+import { levelOf, type Slot } from '@kvd/paxos';
+import { type ClusterMs, JOURNALS_LEVEL, type Revision } from '@kvd/protocol';
+import {
+  IdempotencyTable,
+  JournalTable,
+  numberIn,
+  LeaseTable,
+  RightsTable,
+  decodeRevisions,
+  leaseOf,
+  modRevisionOf,
+  StateRecords,
+  emptyHead,
+  FLUSHES_END,
+  flushKey,
+  GENERATION_MAX,
+  generationOf,
+  generationRanges,
+  KIND_IDEMPOTENCY,
+  KIND_JOURNAL,
+  KIND_KEY,
+  KIND_LEASE,
+  KIND_REVISION,
+  KIND_RIGHTS,
+  PREFIX_BYTES,
+  presentRange,
+  STATE_HEAD_KEY,
+  type StateHead,
+  stateKey,
+  unsealFlush,
+  unsealStateHead,
+  userKey,
+} from '../../running/index.js';
+import { keyBytes, keyText } from '../../bytes/bytes.js';
+import { readLease } from '../../bytes/lease-name.js';
+import { unseal } from '../../bytes/sealed.js';
+import type { OrderedStore, Pair } from '../../database/ordered-store.js';
+import { StoreError } from '../../errors.js';
+import { withoutHistory } from '../seed/seed-state.js';
+import { type NewState, writeState } from './new-state.js';
+import { pairsIn, unreadableKey, unreadableRange } from './sift.js';
+
+/** A number above this was made up by somebody who put a key. No journal has to go on above it. */
+const NUMBER_MAX = 10 ** 14;
+/** The most lost keys that are named. The others are only counted. */
+const NAMED_MAX = 1000;
+
+export interface SalvagedState {
+  readonly head: StateHead;
+  /** Number of keys that the damaged state had; null if its head is lost. */
+  readonly keysBefore: number | null;
+  /** Number of keys that are known to be lost. */
+  readonly lost: number;
+  /** The first of them. */
+  readonly lostKeys: readonly Uint8Array[];
+}
+
+/** Writes a state into `directory` if only the history is damaged; returns null if more is. */
+export async function copyPresent(sifted: OrderedStore, directory: string): Promise<StateHead | null> {
+  const head = headOf(sifted);
+  if (head === null || !(await hasAllOf(sifted, head))) return null;
+  return writeState(directory, async (state) => {
+    for await (const pair of pairsIn(sifted, presentRange(head.generation)))
+      await state.add(...logical(pair));
+    // The leader is kept, because later slots in the logs may hold batches that it has overtaken.
+    return { ...withoutHistory(head), leader: head.leader };
+  });
+}
+
+async function hasAllOf(sifted: OrderedStore, head: StateHead): Promise<boolean> {
+  const records = new StateRecords();
+  try {
+    for await (const pair of pairsIn(sifted, presentRange(head.generation))) records.add(...logical(pair));
+    records.finish();
+    records.checkPresent(head);
+    return true;
+  } catch (error) {
+    if (error instanceof StoreError && error.kind === 'damaged') return false;
+    throw error;
+  }
+}
+
+/** Writes a state into `directory` from the undamaged records; returns null if there is no key among them. */
+export async function salvageState(sifted: OrderedStore, directory: string): Promise<SalvagedState | null> {
+  const before = headOf(sifted);
+  const salvage = new Salvage(sifted, before, before?.generation ?? (await fullestGeneration(sifted)));
+  const head = await writeState(directory, (state) => salvage.fill(state));
+  if (head.keys === 0) return null;
+  const { lost } = salvage;
+  const lostKeys = [...lost].sort().slice(0, NAMED_MAX).map(keyBytes);
+  // The head of an earlier flush does not say how many keys there were in the end.
+  const isLast = before !== null && before.appliedThrough === head.appliedThrough;
+  return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
+}
+
+class Salvage {
+  /** Keys, as text, that are known to be lost. */
+  readonly lost = new Set<string>();
+  private changes: ReadonlyMap<string, Change> = new Map();
+  private readonly leases = new LeaseTable();
+  private readonly journals = new JournalTable();
+  /** The highest number of a journal's or queue's entry that is left. */
+  private highestNumber = 0;
+  private revision: Revision;
+
+  constructor(
+    private readonly sifted: OrderedStore,
+    private readonly before: StateHead | null,
+    private readonly generation: number,
+  ) {
+    this.revision = before?.revision ?? 0;
+  }
+
+  async fill(state: NewState): Promise<StateHead> {
+    const { before, generation, leases } = this;
+    const latestMs = await this.keepIdempotency(state);
+    await this.keepRights(state);
+    const clusterMs = before?.clusterMs ?? latestMs;
+    for await (const pair of this.all(KIND_JOURNAL)) this.journals.load(...logical(pair));
+    for await (const pair of this.all(KIND_LEASE)) grantAnew(leases, pair, clusterMs);
+    this.changes = await lastChanges(this.all(KIND_REVISION));
+    await this.loseAllNamed();
+    await this.keepKeys(state);
+    const level = levelOf(before?.configurations.at(-1)?.configuration);
+    // Without the head, nobody knows the level, and the entries alone may tell of journals.
+    const isOnlyInKeys = before === null && this.highestNumber > 0;
+    if (level >= JOURNALS_LEVEL || this.journals.size > 0 || isOnlyInKeys)
+      this.journals.distrust(this.highestNumber);
+    for (const table of [leases, this.journals])
+      for (const { key, value } of table.takeChanges(0)) if (value !== null) await state.add(key, value);
+    const { revision } = this;
+    return {
+      ...withoutHistory({ ...(before ?? emptyHead(generation)), revision }),
+      appliedThrough: Math.max(before?.appliedThrough ?? 0, await lastFlush(this.sifted)),
+      clusterMs,
+      // No other replica has this state, so the chain of hashes begins again.
+      runningHash: state.contentHash(),
+    };
+  }
+
+  /** Without them, everybody could read what was guarded. */
+  private async keepRights(state: NewState): Promise<void> {
+    const rights = new RightsTable();
+    for await (const pair of this.all(KIND_RIGHTS)) {
+      rights.load(...logical(pair));
+      await state.add(...logical(pair));
+    }
+    rights.turnOnIfUsed();
+    for (const { key, value } of rights.takeChanges(0)) if (value !== null) await state.add(key, value);
+  }
+
+  /** Returns when the newest of them was kept. */
+  private async keepIdempotency(state: NewState): Promise<ClusterMs> {
+    const table = new IdempotencyTable();
+    for await (const pair of this.all(KIND_IDEMPOTENCY)) {
+      if (table.isFull) break;
+      table.load(...logical(pair));
+      await state.add(...logical(pair));
+    }
+    table.loaded();
+    return table.latestMs;
+  }
+
+  /** Notes all keys that should exist as lost. keepKeys removes those that it finds. */
+  private async loseAllNamed(): Promise<void> {
+    const { changes, lost } = this;
+    for (const [key, { revision, isDelete }] of changes) {
+      this.revision = Math.max(this.revision, revision);
+      if (!isDelete) lost.add(key);
+    }
+    for await (const [noted] of pairsIn(this.sifted, unreadableRange(this.generation))) {
+      const key = keyText(userKey(unreadableKey(noted)));
+      if (changes.get(key)?.isDelete !== true) lost.add(key);
+    }
+  }
+
+  private async keepKeys(state: NewState): Promise<void> {
+    const { changes, leases, lost } = this;
+    for await (const pair of this.all(KIND_KEY)) {
+      const key = keyText(userKey(pair[0]));
+      const [name, record] = logical(pair);
+      const revision = modRevisionOf(record);
+      this.revision = Math.max(this.revision, revision);
+      if (revision < (changes.get(key)?.revision ?? 0)) continue;
+      const lease = leaseOf(record);
+      if (lease !== 0 && leases.get(lease) === undefined) {
+        lost.add(key);
+        continue;
+      }
+      leases.attach(lease, key);
+      const { number } = numberIn(key) ?? { number: 0 };
+      if (number <= NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
+      lost.delete(key);
+      await state.add(name, record);
+    }
+  }
+
+  private all(kind: number): AsyncGenerator<Pair> {
+    const from = (of: number): Buffer => stateKey(this.generation, Buffer.of(of));
+    return pairsIn(this.sifted, { gte: from(kind), lt: from(kind + 1) });
+  }
+}
+
+/** Key and record as StateRecords takes them. */
+const logical = ([key, record]: Pair): [logical: Buffer, record: Buffer] => [
+  key.subarray(PREFIX_BYTES),
+  record,
+];
+
+function headOf(sifted: OrderedStore): StateHead | null {
+  const record = sifted.get(STATE_HEAD_KEY);
+  return record === undefined ? null : unsealStateHead(record).head;
+}
+
+interface Change {
+  readonly revision: Revision;
+  readonly isDelete: boolean;
+}
+
+/** The last known change of each key, by key as text. */
+async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, Change>> {
+  const changes = new Map<string, Change>();
+  for await (const pair of revisions) {
+    const [name, record] = logical(pair);
+    for (const { revision, events } of decodeRevisions(name, unseal(name, record).body))
+      for (const { key, kind } of events) changes.set(key, { revision, isDelete: kind === 'delete' });
+  }
+  return changes;
+}
+
+function grantAnew(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
+  const [name, record] = logical(pair);
+  const read = new LeaseTable();
+  read.loadLease(name, record);
+  const lease = read.get(readLease(name, 1));
+  if (lease === undefined) return;
+  const { id, leaseId, ttlMs, owner } = lease;
+  leases.grant(leaseId === undefined ? { id } : { id, leaseId }, { ttlMs, expiresMs: now + ttlMs, owner });
+}
+
+/**
+ * The generation with the most keys. Without the head nothing says which one is the state, but those of an
+ * install hold less.
+ */
+async function fullestGeneration(sifted: OrderedStore): Promise<number> {
+  const keys = new Map<number, number>();
+  for (const range of generationRanges(0, GENERATION_MAX))
+    for await (const [key] of pairsIn(sifted, range))
+      if (key[PREFIX_BYTES] === KIND_KEY) keys.set(generationOf(key), (keys.get(generationOf(key)) ?? 0) + 1);
+  const [fullest] = [...keys].sort(([, a], [, b]) => b - a);
+  return fullest?.[0] ?? 0;
+}
+
+/** The last slot of the latest flush whose marker can be read; 0 if there is none. */
+async function lastFlush(sifted: OrderedStore): Promise<Slot> {
+  const flushes = { gte: flushKey(0), lt: FLUSHES_END, reverse: true };
+  for await (const [key, record] of pairsIn(sifted, flushes, 1)) return unsealFlush(key, record);
+  return 0;
+}

@@ -1,0 +1,97 @@
+/**
+ * Turns a snapshot of an old cluster's state into the state of a new cluster, chunk by chunk (snapshot.ts).
+ * The users' keys stay as they are. What depends on the old cluster's history is changed:
+ *
+ * - The **slot** is that of the new log. Sessions and leases are named by the log position at which they were
+ *   opened. So the new log must begin above every position that the old cluster may still use.
+ * - The **revision** is raised, and everything below it counts as compacted. The old cluster may have gone on
+ *   after the snapshot, and its later revisions must not be mistaken for new ones. A client that goes on from
+ *   a revision of the old cluster gets KVD_COMPACTED.
+ * - The **leader** is removed, because the new cluster's ballots begin again.
+ * - The **history** is left out, because nobody could read it.
+ * - Sessions, idempotency keys and leases stay, with their remaining time. Cluster time stands still until
+ *   the new cluster has a leader.
+ */
+import type { ConfigurationAt, Slot } from '@kvd/paxos';
+import { NO_LEADER } from '@kvd/replica';
+import { BackupError } from '../backup/backup-errors.js';
+import { Hash64 } from '../../bytes/content-hash.js';
+import { damaged } from '../../errors.js';
+import {
+  decodeChunk,
+  encodeItem,
+  type SnapshotItem,
+  isPresent,
+  NOT_MEASURED,
+  type StateHead,
+} from '../../running/index.js';
+
+/** How far the revisions of a new cluster are above those of the old state. */
+export const DEFAULT_REVISION_STEP = 1_000_000_000;
+/** How far the slots of a new cluster are above those of the old state. */
+export const SLOT_STEP = 1_000_000_000;
+/**
+ * The highest slot that a new cluster may begin with. Log positions are slots times 65,536, and this leaves
+ * as many slots above as there are below.
+ */
+const SLOT_MAX = 2 ** 36;
+
+export interface StateSeed {
+  /** The slot with which the new cluster's log begins. */
+  readonly slot: Slot;
+  readonly configurations: readonly ConfigurationAt[];
+  readonly revisionStep: number;
+}
+
+export class SeededState {
+  /** The head of the snapshot; null until it has come. */
+  source: StateHead | null = null;
+  /** The head of the new state. */
+  head: StateHead | null = null;
+  private arrived = 0;
+
+  constructor(private readonly seed: StateSeed) {}
+
+  /** @throws StoreError damaged; BackupError bad-request if there is no room above the snapshot */
+  turn(chunk: Uint8Array): Buffer {
+    const parts: Buffer[] = [];
+    for (const item of decodeChunk(chunk)) parts.push(encodeItem(this.turnItem(item)));
+    return Buffer.concat(parts);
+  }
+
+  private turnItem(item: SnapshotItem): SnapshotItem {
+    switch (item.type) {
+      case 'head':
+        this.source = item.head;
+        this.head = seededHead(item.head, this.seed);
+        return { type: 'head', head: this.head };
+      case 'record':
+        this.arrived += 1;
+        if (!isPresent(item.key)) throw damaged('the snapshot has records of the history');
+        return item;
+      case 'end':
+        if (item.records !== this.arrived)
+          throw damaged(`${item.records} records were sent, ${this.arrived} arrived`);
+        return item;
+    }
+  }
+}
+
+/** The head of a state without history and leader. Nothing below its revision can be read. */
+export function withoutHistory(head: StateHead): StateHead {
+  const { revision } = head;
+  const kept = { compactedThrough: revision, records: 0, hash: new Hash64() };
+  return { ...head, compactRevision: revision, kept, leader: NO_LEADER, marks: NOT_MEASURED.marks };
+}
+
+function seededHead(source: StateHead, { slot, configurations, revisionStep }: StateSeed): StateHead {
+  const refuse = (why: string): BackupError => new BackupError('bad-request', why);
+  if (slot < source.appliedThrough || slot > SLOT_MAX)
+    throw refuse(
+      `the new log cannot begin at slot ${slot}, because the state is of slot ${source.appliedThrough}`,
+    );
+  const revision = source.revision + revisionStep;
+  if (!Number.isSafeInteger(revisionStep) || revisionStep < 1 || !Number.isSafeInteger(revision))
+    throw refuse(`the revision cannot be raised from ${source.revision} by ${revisionStep}`);
+  return withoutHistory({ ...source, ...NOT_MEASURED, appliedThrough: slot, revision, configurations });
+}

@@ -1,0 +1,141 @@
+/**
+ * What a leader reads for a range deletion or compare before it proposes the command. Apply must not wait for the disk,
+ * so these reads come first (delete-ranges.ts). If the leader reads them before the proposal, no other
+ * command waits for them.
+ *
+ * The result of the command does not depend on this. Apply uses what was read here together with the layers
+ * that were written since. If something is missing, because another leader proposed the command or much has
+ * changed, it is read before apply.
+ */
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { SerialQueue } from '../../database/serial-queue.js';
+import type { TextRange } from '../state/key-range.js';
+import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
+import type { Layer } from '../state/write-back.js';
+import { isCompare, type RangeGroup, type RangeRead } from './batches.js';
+import { GroupTally, keysMaxOf, type LoadedRange, loadVictims, textRange } from './delete-ranges.js';
+import type { StateModel } from './model.js';
+
+/** Keys kept for all commands on their way through the log. A single range may have more. */
+const KEYS_KEPT_MAX = 800_000;
+/** What was read is dropped after this many flushes, because the command will not come any more. */
+const FLUSHES_MAX = 64;
+/** Keys read beyond what a command may delete, because commands before it may take some away. */
+const MARGIN = 150_000;
+
+interface Foreseen extends LoadedRange {
+  readonly range: TextRange;
+  /** True if the disk has more keys in the range. */
+  readonly isCut: boolean;
+  readonly layers: Layer[];
+}
+
+type Loaded = ReadonlyMap<RangeRead, LoadedRange>;
+
+export class Foresight {
+  private readonly queue = new SerialQueue();
+  private kept: Foreseen[] = [];
+  /** Layers that are newer than the read under way; null when there is none. */
+  private layers: Layer[] | null = null;
+  private epoch = 0;
+
+  /** Reads the ranges of a command. Calls `done` with null if they cannot be read now. */
+  read(
+    store: OrderedStore,
+    { generation, space }: StateModel,
+    groups: readonly RangeGroup[],
+    done: (loaded: Loaded | null) => void,
+  ): void {
+    const { epoch } = this;
+    // One at a time, because the leader serves other requests too.
+    this.queue.run((release) => {
+      const loaded = new Map<RangeRead, LoadedRange>();
+      const end = (result: Loaded | null): void => {
+        release();
+        done(result);
+      };
+      const isAlone = groups.length === 1 && groups[0]?.length === 1;
+      // A command with a compare of too many keys is refused, so it is not proposed. So is a deletion of too
+      // many keys, unless its branch is not taken.
+      const marginOf = (command: RangeRead): number => (isAlone || isCompare(command) ? 1 : MARGIN);
+      const tallyOf = (group: RangeGroup | undefined): GroupTally =>
+        new GroupTally(group?.[0] === undefined ? 0 : marginOf(group[0]) - 1);
+      const next = (group: number, index: number, tally: GroupTally): void => {
+        const ranges = groups[group];
+        if (ranges === undefined) return end(loaded);
+        const command = ranges[index];
+        if (command === undefined || tally.isTooMuch) return next(group + 1, 0, tallyOf(groups[group + 1]));
+        const range = textRange(command);
+        const layers = space.writeBack.layers();
+        this.layers = layers;
+        const margin = marginOf(command);
+        const hidden = sizeOfOverlay(overlayIn(range, layers), range);
+        const victimsMax = hidden + keysMaxOf(command) + margin;
+        loadVictims(store, generation, range, victimsMax, (error, victims) => {
+          this.layers = null;
+          if (error !== null || epoch !== this.epoch) return end(null);
+          const foreseen = { range, victims, isCut: victims.length >= victimsMax, layers };
+          loaded.set(command, foreseen);
+          if (margin > 1 || !foreseen.isCut) this.keep(foreseen);
+          tally.add(command, victims, hidden);
+          next(group, index + 1, tally);
+        });
+      };
+      if (epoch === this.epoch) next(0, 0, tallyOf(groups[0]));
+      else store.defer(() => end(null));
+    });
+  }
+
+  /**
+   * Returns what was read for the ranges of a batch. Other commands of the batch may take away up to
+   * `changes` keys. A read that stopped early is enough if more keys than are allowed remain in any case.
+   */
+  take(ranges: readonly RangeRead[], changes: number): Loaded {
+    const taken = new Map<RangeRead, Foreseen>();
+    if (this.kept.length === 0) return taken;
+    const byRange = new Map<string, Foreseen[]>();
+    for (const foreseen of this.kept) {
+      const name = nameOf(foreseen.range);
+      const others = byRange.get(name);
+      if (others === undefined) byRange.set(name, [foreseen]);
+      else others.push(foreseen);
+    }
+    for (const command of ranges) {
+      const found = byRange
+        .get(nameOf(textRange(command)))
+        ?.findLast((foreseen) => isEnough(foreseen, keysMaxOf(command) + changes));
+      if (found !== undefined) taken.set(command, found);
+    }
+    const used = new Set(taken.values());
+    this.kept = this.kept.filter((foreseen) => !used.has(foreseen));
+    return taken;
+  }
+
+  /** Called when a flush begins. Later changes go into the layer `active`. */
+  onFreeze(active: Layer): void {
+    this.layers?.unshift(active);
+    for (const { layers } of this.kept) layers.unshift(active);
+    this.kept = this.kept.filter(({ layers }) => layers.length <= FLUSHES_MAX);
+  }
+
+  /** Called when the state is replaced by another one. */
+  clear(): void {
+    this.epoch += 1;
+    this.kept = [];
+    this.layers = null;
+  }
+
+  private keep(foreseen: Foreseen): void {
+    this.kept.push(foreseen);
+    let keys = this.kept.reduce((sum, { victims }) => sum + victims.length, 0);
+    while (this.kept.length > 1 && keys > KEYS_KEPT_MAX) keys -= this.kept.shift()?.victims.length ?? 0;
+  }
+}
+
+function nameOf({ from, to }: TextRange): string {
+  return `${from.length} ${from}${to}`;
+}
+
+function isEnough({ range, victims, isCut, layers }: Foreseen, keys: number): boolean {
+  return !isCut || victims.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
+}

@@ -1,0 +1,56 @@
+/**
+ * Judges commands when they are applied, and reads when they are answered. What it needs to know of the state
+ * besides the rights is who owns sessions and leases.
+ */
+import {
+  type Asker,
+  type Need,
+  needsOfCommand,
+  type Owners,
+  refusalOf,
+  type Refusal,
+  type TokenId,
+} from '@kvd/protocol';
+import { keyBytes } from '../../bytes/bytes.js';
+import type { Decoded } from './batches.js';
+import type { LeaseTable } from './leases.js';
+import type { RightsTable } from './rights.js';
+import type { SessionTable } from './sessions.js';
+
+export class Judge {
+  private readonly owners: Owners;
+
+  constructor(
+    private readonly rights: RightsTable,
+    sessions: SessionTable,
+    leases: LeaseTable,
+  ) {
+    this.owners = {
+      ofSession: (session) => sessions.get(session)?.principal,
+      ofLease: (lease) => leases.get(lease)?.owner,
+      *keysOfLease(lease) {
+        for (const key of leases.get(lease)?.keys ?? []) yield keyBytes(key);
+      },
+    };
+  }
+
+  /** Why this may not be done; null: it may. */
+  refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null {
+    if (!this.rights.enabled) return null;
+    const asker = this.rights.askerOf(token, wallMs);
+    return asker?.admin ? null : refusalOf(needs(), asker, this.owners);
+  }
+
+  /** Why a decoded command may not be done; null: it may. */
+  refusalOfCommand(decoded: Decoded, asker: Asker | null): Refusal | null {
+    // An admin may do everything, and finding the needs takes time.
+    if (!this.rights.enabled || asker?.admin) return null;
+    return refusalOf(needsOf(decoded), asker, this.owners);
+  }
+}
+
+function needsOf(decoded: Decoded): readonly Need[] {
+  if (decoded.type === 'error') return [];
+  if (decoded.type === 'plain') return needsOfCommand(decoded.command);
+  return [{ type: 'token' }, ...needsOf(decoded.inner)];
+}

@@ -1,0 +1,299 @@
+/**
+ * The keys, with their history and leases. Every change of keys ends in `commit`, which makes one revision of
+ * it and updates the hashes, the history, the leases and the watchers. (ARCHITECTURE, "History")
+ */
+import { isOfPrograms, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
+import type { TakenRevision } from '@kvd/replica';
+import { compareText, keyBytes } from '../../bytes/bytes.js';
+import type { Hash64 } from '../../bytes/content-hash.js';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { damaged } from '../../errors.js';
+import { HistoryBuffer } from '../history/history-buffer.js';
+import { EVENT_BYTES, type StoredEvent } from '../history/history-records.js';
+import { EventList } from '../history/large-revision.js';
+import { HistoryMeter } from '../history/history-meter.js';
+import { RecentHashes } from '../history/recent-hashes.js';
+import {
+  checkRecord,
+  entryOf,
+  hashA,
+  hashB,
+  isStub,
+  type KvRecord,
+  leaseOf,
+  modRevisionOf,
+  putRecord,
+  sizeOf,
+} from '../state/kv-record.js';
+import type { KvStateOptions } from '../state/kv-state-options.js';
+import { generationPrefix, kvKey, type StateHead, stateKey, userKey } from '../state/state-records.js';
+import { completed } from '../state/values-apart.js';
+import { type Layer, WriteBack } from '../state/write-back.js';
+import type { LoadedRange } from './delete-ranges.js';
+import type { LeaseState, LeaseTable } from './leases.js';
+import { Victims } from './victims.js';
+
+/** A change of one key. `after` is null if the key is deleted. */
+export interface Change {
+  /** The key as text. */
+  readonly key: string;
+  readonly before: KvRecord | null;
+  readonly after: KvRecord | null;
+}
+
+const NO_LEASE = { id: 0 };
+const TOGETHER_KEYS = 256;
+const FEW_RANGES = 8;
+/** The numbers in a note, and what a version has beside key and record. */
+const NOTE_BYTES = 32;
+const VERSION_BYTES = 48;
+/** Limit of the events that wait for watchers. */
+const TAKEN_BYTES_MAX = 64 * 1024 * 1024;
+
+export class KeySpace {
+  readonly writeBack: WriteBack;
+  readonly history = new HistoryBuffer();
+  revision: Revision;
+  keys: number;
+  /** The part of the content hash that covers the records of keys. */
+  readonly hash: Hash64;
+  /** The values of `hash` after earlier revisions. */
+  readonly hashes: RecentHashes;
+  /** Measure the history of the keys of programs, and of all others. */
+  readonly meters: { readonly others: HistoryMeter; readonly programs: HistoryMeter };
+  private watched = false;
+  private taken: TakenRevision[] = [];
+  /** Size of the records in all events since the last takeRevisions(). */
+  private takenBytes = 0;
+  private readonly generation: number;
+  private readonly prefix: Buffer;
+
+  constructor(
+    private readonly store: OrderedStore,
+    head: StateHead,
+    readonly leases: LeaseTable,
+    private readonly options: KvStateOptions,
+  ) {
+    this.generation = head.generation;
+    this.prefix = generationPrefix(head.generation);
+    this.writeBack = new WriteBack(options.cacheBytes);
+    this.revision = head.revision;
+    this.keys = head.keys;
+    this.hash = head.contentHash.clone();
+    this.hashes = new RecentHashes(head.revision);
+    const { others, programs } = head.marks;
+    this.meters = { others: new HistoryMeter(others), programs: new HistoryMeter(programs) };
+  }
+
+  get togetherKeys(): number {
+    return this.options.togetherKeys ?? TOGETHER_KEYS;
+  }
+
+  /** The record of a key; null if it is absent. @throws StoreError damaged */
+  lookup(key: string): KvRecord | null {
+    const known = this.writeBack.get(key);
+    return known === undefined ? this.load(key) : known;
+  }
+
+  /**
+   * The record that a change will supersede; null if the key is absent. It may be a stub, because a value on
+   * disk need not be read to become an earlier version. @throws StoreError damaged
+   */
+  before(key: string): KvRecord | null {
+    const lent = this.lend(key);
+    return lent === null ? null : Buffer.from(lent);
+  }
+
+  /**
+   * What before() returns, without a copy. Only for a change that is committed before anything else is looked
+   * up. The commit copies what it keeps.
+   */
+  lend(key: string): KvRecord | null {
+    const known = this.writeBack.lend(key);
+    return known === undefined ? this.loadStored(key) : known;
+  }
+
+  private load(key: string): KvRecord | null {
+    const stored = this.loadStored(key);
+    if (stored === null || !isStub(stored)) return stored;
+    const record = this.withValue(keyBytes(key), stored);
+    this.writeBack.remember(key, record);
+    return record;
+  }
+
+  /** The record as it is on disk. Stubs are not put into the cache. */
+  private loadStored(key: string): KvRecord | null {
+    const diskKey = kvKey(this.prefix, key);
+    const bytes = this.store.get(diskKey);
+    const record = bytes === undefined ? null : checkRecord(userKey(diskKey), bytes);
+    if (record === null || !isStub(record)) this.writeBack.remember(key, record);
+    return record;
+  }
+
+  /** The record with its value. Reads the value if it is stored apart. @throws StoreError damaged */
+  withValue(key: Uint8Array, record: KvRecord): KvRecord {
+    return completed(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
+  }
+
+  /** The record that a put makes in the next revision. `before` is the present one. */
+  recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId = 0): KvRecord {
+    const { apartBytes } = this.options;
+    const name = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
+    return putRecord(key, value, before, { revision: this.revision + 1, lease: name, apartBytes });
+  }
+
+  /** Makes one revision of the changes, at most one for each key. Their records are for revision + 1. */
+  commit(changes: readonly Change[], note: RevisionNote): Revision {
+    this.hashes.add(this.hash);
+    this.revision += 1;
+    const events: StoredEvent[] = [];
+    for (const change of changes) events.push(this.change(change));
+    this.measure(changes[0]?.key ?? '', bytesOfNote(note));
+    this.history.addRevision({ revision: this.revision, note, events });
+    if (this.watched) this.tell(changes, note);
+    return this.revision;
+  }
+
+  /** As commit, for changes that include deletions of very many keys. */
+  commitLarge(changes: readonly (Change | Victims)[], note: RevisionNote): Revision {
+    this.hashes.add(this.hash);
+    this.revision += 1;
+    const { revision } = this;
+    const events = changes.map((change) => {
+      if (!(change instanceof Victims)) return this.change(change);
+      this.delete(change);
+      return change;
+    });
+    this.history.addLargeRevision(revision, note, new EventList(events));
+    if (this.watched) this.taken.push({ revision, note, events: [], untold: hullOf(changes) });
+    return revision;
+  }
+
+  /**
+   * The changes that delete these keys: one for each key, or a single one for very many. Of `ranges` that are deleted
+   * at once each may be small, and all together large.
+   */
+  changesOf(victims: Victims, ranges = 1): readonly (Change | Victims)[] {
+    const togetherKeys = ranges > FEW_RANGES ? this.togetherKeys / FEW_RANGES : this.togetherKeys;
+    if (victims.length >= togetherKeys && victims.isWhole) return [victims];
+    return victims.keys.map((key, i) => {
+      const record = victims.recordAt(i);
+      return { key, before: record === null ? this.before(key) : record, after: null };
+    });
+  }
+
+  /** Notes how much room the history of a change takes. */
+  private measure(key: string, bytes: number): void {
+    this.meters[isOfPrograms(key) ? 'programs' : 'others'].add(this.revision, bytes);
+  }
+
+  private delete(victims: Victims): void {
+    const { keys } = victims;
+    const bytes = keys.reduce((sum, { length }) => sum + bytesOfChange(length, 0), victims.bytes);
+    this.measure(keys[0] ?? '', bytes);
+    this.keys -= victims.length;
+    this.hash.subtract(victims.hash);
+    this.history.addDeletion(victims, this.revision);
+    this.writeBack.delete(victims);
+    if (victims.leased === 0) return;
+    for (const [i, key] of victims.keys.entries())
+      this.moveLease(key, leaseOf(victims.recordAt(i) as KvRecord), 0);
+  }
+
+  /** The changes that end a lease. `loaded`: what the disk has of its keys, if it was read before. */
+  endOf(lease: LeaseState, loaded: LoadedRange | undefined): readonly (Change | Victims)[] {
+    const keys = [...lease.keys].sort();
+    if (loaded === undefined) return keys.map((key) => ({ key, before: this.before(key), after: null }));
+    const layers = [...new Set([...this.writeBack.layers(), ...loaded.layers])];
+    const victims = new Victims();
+    for (const key of keys) victims.add(key, this.recordIn(key, layers, loaded.victims));
+    return this.changesOf(victims);
+  }
+
+  /** The record of a key that exists, from one of the layers or the disk. @throws StoreError damaged */
+  private recordIn(key: string, layers: readonly Layer[], disk: Victims): KvRecord {
+    const layer = layers.find((each) => each.get(key) !== undefined);
+    const record = layer === undefined ? disk.recordAt(disk.indexOf(key)) : layer.get(key);
+    if (record) return record;
+    throw damaged('a key of a lease is missing');
+  }
+
+  watchRevisions(wanted: boolean): void {
+    this.watched = wanted;
+    if (!wanted) this.takeRevisions();
+  }
+
+  /** The revisions since the last call, in order. The latest are left out if all together are too large. */
+  takeRevisions(): readonly TakenRevision[] {
+    const { taken } = this;
+    if (taken.length > 0) this.taken = [];
+    this.takenBytes = 0;
+    return taken;
+  }
+
+  private change({ key, before, after }: Change): StoredEvent {
+    this.measure(key, bytesOfChange(key.length, before === null ? null : sizeOf(before)));
+    if (before === null) this.keys += 1;
+    else {
+      this.hash.subtractHalves(hashA(before), hashB(before));
+      this.history.addVersion(key, before, this.revision);
+    }
+    if (after === null) this.keys -= 1;
+    else this.hash.addHalves(hashA(after), hashB(after));
+    this.writeBack.set(key, after);
+    this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
+    return {
+      kind: after === null ? 'delete' : 'put',
+      key,
+      before: before === null ? 0 : modRevisionOf(before),
+    };
+  }
+
+  private moveLease(key: string, from: LeaseId, to: LeaseId): void {
+    if (from === to) return;
+    if (from !== 0) this.leases.detach(from, key);
+    if (to !== 0) this.leases.attach(to, key);
+  }
+
+  /**
+   * Notes a revision for the watchers, with all values. Beyond the limit it notes nothing: watchers then read
+   * the history, page by page.
+   */
+  private tell(changes: readonly Change[], note: RevisionNote): void {
+    for (const { before, after } of changes)
+      for (const record of [before, after]) if (record !== null) this.takenBytes += sizeOf(record);
+    if (this.takenBytes > TAKEN_BYTES_MAX) return;
+    const { revision } = this;
+    this.taken.push({ revision, note, events: changes.map((change) => this.eventOf(change)) });
+  }
+
+  private eventOf({ key, before, after }: Change): KvEvent {
+    const bytes = keyBytes(key);
+    const previous = before === null ? null : entryOf(bytes, this.superseded(key, before));
+    if (after === null) return { type: 'delete', key: bytes, modRevision: this.revision, previous };
+    return { type: 'put', entry: entryOf(bytes, after), previous };
+  }
+
+  /** A copy of the record with its value. Takes the value from the cache if the record is still there. */
+  private superseded(key: string, record: KvRecord): KvRecord {
+    if (!isStub(record)) return Buffer.from(record);
+    const cached = this.writeBack.cached(key);
+    const isIt = cached && modRevisionOf(cached) === modRevisionOf(record);
+    return isIt ? cached : this.withValue(keyBytes(key), record);
+  }
+}
+
+/** About how much room the history takes for a revision, and for a change of a key. `before`: size of what it replaced. */
+const bytesOfNote = ({ principal, reason, idempotencyKey }: RevisionNote): number =>
+  NOTE_BYTES + principal.length + reason.length + idempotencyKey.length;
+const bytesOfChange = (key: number, before: number | null): number =>
+  EVENT_BYTES + key + (before === null ? 0 : VERSION_BYTES + key + before);
+
+/** The range from the first changed key to the last. */
+function hullOf(changes: readonly (Change | Victims)[]): TakenRevision['untold'] {
+  const ends = changes.flatMap((change) =>
+    change instanceof Victims ? [change.keys[0] as string, change.keys.at(-1) as string] : [change.key],
+  );
+  const inOrder = ends.sort(compareText);
+  return { from: keyBytes(inOrder[0] ?? ''), to: keyBytes(`${inOrder.at(-1) ?? ''}\0`) };
+}

@@ -1,0 +1,316 @@
+/**
+ * Leases on cluster time, and their keys. The table is part of the state: it depends on the log alone. It
+ * lies in memory, and flushes write what changed.
+ *
+ * A lease does not end by itself. The leader proposes its end, and apply checks whether it is due, so no
+ * replica's own clock decides.
+ */
+import {
+  type ClusterMs,
+  encodeAs,
+  Holdings,
+  LEASE_PAGE_MAX,
+  type LeaseId,
+  LEASES_MAX,
+  type LeasesPage,
+  PAGE_BYTES_MAX,
+  type Revision,
+  str,
+  OWNER_BYTES_MAX,
+  uint,
+} from '@kvd/protocol';
+import { keyBytes, keyText, numberKey, U53_BYTES } from '../../bytes/bytes.js';
+import { Hash64, recordHash } from '../../bytes/content-hash.js';
+import { grownRecord } from '../../bytes/grown-record.js';
+import { type LeaseName, longLeaseId, readLease, writeLease } from '../../bytes/lease-name.js';
+import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
+import type { StoreOp } from '../../database/ordered-store.js';
+import { damaged } from '../../errors.js';
+import { mayTake, type Taker } from './taker.js';
+import { KIND_LEASE, KIND_LEASED } from '../state/state-records.js';
+
+export interface LeaseState extends LeaseName {
+  readonly ttlMs: number;
+  readonly expiresMs: ClusterMs;
+  /** The token that the lease was granted to (Asker.owner); empty: no token. */
+  readonly owner: string;
+  /** The keys as text. */
+  readonly keys: Set<string>;
+  /** The part of the content hash that covers the records of its keys. */
+  readonly keysHash: Hash64;
+}
+
+const LEASE_PREFIX = String.fromCharCode(KIND_LEASE);
+const LEASED_PREFIX = String.fromCharCode(KIND_LEASED);
+const EMPTY = new Uint8Array(0);
+const DUE_KEYS_MAX = 10_000;
+
+const LEASE = grownRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
+  'lease',
+  { ttlMs: uint('time to live'), expiresMs: uint('end') },
+  // Missing without tokens, also in older directories.
+  { owner: str('owner', OWNER_BYTES_MAX) },
+  () => ({ owner: '' }),
+  ({ owner }) => owner === '',
+);
+
+export class LeaseTable {
+  /** The table's part of the content hash. */
+  readonly hash = new Hash64();
+  /** The leases by number, ascending while `isInOrder`. */
+  private readonly leases = new Map<LeaseId, LeaseState>();
+  private readonly leasesOf = new Holdings();
+  private isInOrder = true;
+  /** The highest number in `leases`, or a higher one. */
+  private highest: LeaseId = 0;
+  /** Bodies to write by logical key; null: to be deleted. */
+  private dirty = new Map<string, Uint8Array | null>();
+  /** Leases that ended, by number. The records of their keys are still to be deleted. */
+  private ended = new Map<LeaseId, LeaseState>();
+  /** No lease is due before this time. */
+  private nextDueMs: ClusterMs = 0;
+
+  get size(): number {
+    return this.leases.size;
+  }
+
+  get dirtySize(): number {
+    let size = this.dirty.size;
+    for (const { keys } of this.ended.values()) size += keys.size;
+    return size;
+  }
+
+  mayGrant(taker: Taker): boolean {
+    return mayTake(taker, this.leasesOf.of(taker.owner), this.leases.size, LEASES_MAX);
+  }
+
+  /** How many leases the owner holds. */
+  countOf(owner: string): number {
+    return this.leasesOf.of(owner);
+  }
+
+  get(id: LeaseId): LeaseState | undefined {
+    return this.leases.get(id);
+  }
+
+  /** The first number from `id` on that no lease has. */
+  freeFrom(id: LeaseId): LeaseId {
+    let free = id;
+    while (this.leases.has(free)) free += 1;
+    return free;
+  }
+
+  /** The caller makes sure that no lease has the number. */
+  grant(name: LeaseName, terms: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
+    this.bury(name.id);
+    this.leasesOf.add(terms.owner, 1);
+    this.isInOrder &&= name.id > this.highest;
+    this.highest = Math.max(this.highest, name.id);
+    this.put({ ...name, ...terms, ...noKeys() });
+  }
+
+  /**
+   * Notes at once that the keys of an ended lease are to be deleted. The next lease with its number may have
+   * the same keys, whose records must not be deleted afterwards.
+   */
+  private bury(id: LeaseId): void {
+    const ended = this.ended.get(id);
+    if (ended === undefined) return;
+    this.ended.delete(id);
+    for (const key of ended.keys) this.dirty.set(leasedKey(ended, key).toString('latin1'), null);
+  }
+
+  keepAlive(lease: LeaseState, now: ClusterMs): void {
+    this.forget(lease);
+    this.put({ ...lease, expiresMs: now + lease.ttlMs });
+  }
+
+  /** Removes the lease and the records of its keys. */
+  remove(lease: LeaseState): void {
+    this.forget(lease);
+    this.leases.delete(lease.id);
+    this.leasesOf.add(lease.owner, -1);
+    if (lease.keys.size === 0) return;
+    this.hash.subtract(lease.keysHash);
+    this.ended.set(lease.id, lease);
+  }
+
+  attach(id: LeaseId, key: string): void {
+    const lease = this.leases.get(id);
+    if (lease === undefined || lease.keys.has(key)) return;
+    lease.keys.add(key);
+    const logical = leasedKey(lease, key);
+    this.dirty.set(logical.toString('latin1'), EMPTY);
+    const hash = recordHash(logical, EMPTY);
+    this.hash.add(hash);
+    lease.keysHash.add(hash);
+  }
+
+  detach(id: LeaseId, key: string): void {
+    const lease = this.leases.get(id);
+    if (!lease?.keys.delete(key)) return;
+    const logical = leasedKey(lease, key);
+    this.dirty.set(logical.toString('latin1'), null);
+    const hash = recordHash(logical, EMPTY);
+    this.hash.subtract(hash);
+    lease.keysHash.subtract(hash);
+  }
+
+  /**
+   * The leases that are due, those that end first first. At most `max`, and no more than have DUE_KEYS_MAX
+   * keys together, because all of them end in one go.
+   */
+  due(now: ClusterMs, max: number): LeaseId[] {
+    if (now < this.nextDueMs) return [];
+    const due: LeaseState[] = [];
+    this.nextDueMs = Number.POSITIVE_INFINITY;
+    for (const lease of this.leases.values()) {
+      if (lease.expiresMs <= now) due.push(lease);
+      this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
+    }
+    due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
+    let keys = 0;
+    const last = due.findIndex((lease) => (keys += lease.keys.size) > DUE_KEYS_MAX);
+    return due.slice(0, last < 0 ? max : Math.min(max, Math.max(1, last))).map(({ id }) => id);
+  }
+
+  page(lease: LeaseId, after: LeaseId, now: ClusterMs, revision: Revision): LeasesPage {
+    const found: LeaseState[] = [];
+    let more = false;
+    if (lease === 0) {
+      if (!this.isInOrder) this.sort();
+      for (const each of this.leases.values()) {
+        if (each.id <= after) continue;
+        more = found.length === LEASE_PAGE_MAX;
+        if (more) break;
+        found.push(each);
+      }
+    } else {
+      const one = this.leases.get(lease);
+      if (one !== undefined) found.push(one);
+    }
+    const keys: Uint8Array[] = [];
+    if (lease !== 0) {
+      let bytes = 0;
+      for (const key of [...(found[0]?.keys ?? [])].sort()) {
+        bytes += key.length;
+        more = bytes > PAGE_BYTES_MAX;
+        if (more) break;
+        keys.push(keyBytes(key));
+      }
+    }
+    const leases = found.map(({ id, leaseId, ttlMs, expiresMs }) => ({
+      lease: id,
+      ttlMs,
+      remainingMs: Math.max(0, expiresMs - now),
+      keys,
+      ...(leaseId !== undefined && { leaseId }),
+    }));
+    return { type: 'leases', leases, more, revision };
+  }
+
+  /**
+   * The changes since the last call, as operations on logical keys, sealed with `flush`. They are made one by
+   * one while they are written.
+   */
+  takeChanges(flush: number): Iterable<StoreOp> {
+    const { dirty, ended } = this;
+    this.dirty = new Map();
+    this.ended = new Map();
+    return changesOf(dirty, [...ended.values()], flush);
+  }
+
+  /** Loads a lease. Its keys may have come before. @throws StoreError damaged */
+  loadLease(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const { ttlMs, expiresMs, owner } = decodeRecord(logical, body, LEASE);
+    const name = nameIn(logical);
+    const { id } = name;
+    const before = this.leases.get(id);
+    if (before !== undefined && before.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
+    const { keys, keysHash } = before ?? noKeys();
+    const lease = { ...name, ttlMs, expiresMs, owner, keys, keysHash };
+    this.leases.set(id, lease);
+    this.leasesOf.add(owner, 1);
+    this.addHash(lease);
+  }
+
+  /** Loads a key of a lease. @throws StoreError damaged */
+  loadKey(logical: Buffer, sealed: Buffer): void {
+    unseal(logical, sealed);
+    const name = nameIn(logical);
+    const lease = this.leases.get(name.id) ?? { ...name, ttlMs: 0, expiresMs: 0, owner: '', ...noKeys() };
+    this.leases.set(name.id, lease);
+    lease.keys.add(keyText(logical.subarray(1 + U53_BYTES)));
+    const hash = recordHash(logical, EMPTY);
+    this.hash.add(hash);
+    lease.keysHash.add(hash);
+  }
+
+  /** To be called after the last record was loaded. @throws StoreError damaged */
+  loaded(): void {
+    this.sort();
+    for (const { id, ttlMs } of this.leases.values())
+      if (ttlMs === 0) throw damaged(`there are keys of lease ${id}, but no such lease`);
+  }
+
+  private sort(): void {
+    const leases = [...this.leases.values()].sort((a, b) => a.id - b.id);
+    this.leases.clear();
+    for (const lease of leases) this.leases.set(lease.id, lease);
+    this.highest = leases.at(-1)?.id ?? 0;
+    this.isInOrder = true;
+  }
+
+  private put(lease: LeaseState): void {
+    this.leases.set(lease.id, lease);
+    this.dirty.set(leaseKey(lease).toString('latin1'), encodeAs(LEASE, lease));
+    this.addHash(lease);
+    this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
+  }
+
+  private forget(lease: LeaseState): void {
+    this.dirty.set(leaseKey(lease).toString('latin1'), null);
+    this.hash.subtract(hashOf(lease));
+  }
+
+  private addHash(lease: LeaseState): void {
+    this.hash.add(hashOf(lease));
+  }
+}
+
+const noKeys = (): Pick<LeaseState, 'keys' | 'keysHash'> => ({ keys: new Set(), keysHash: new Hash64() });
+
+function* changesOf(
+  dirty: ReadonlyMap<string, Uint8Array | null>,
+  ended: readonly LeaseState[],
+  flush: number,
+): Generator<StoreOp> {
+  for (const [text, body] of dirty) {
+    const key = keyBytes(text);
+    yield { key, value: body === null ? null : seal(key, flush, body) };
+  }
+  for (const lease of ended) for (const key of lease.keys) yield { key: leasedKey(lease, key), value: null };
+}
+
+const leaseKey = (lease: LeaseName): Buffer => nameKey(LEASE_PREFIX, lease);
+
+function leasedKey(lease: LeaseName, key: string): Buffer {
+  return Buffer.concat([nameKey(LEASED_PREFIX, lease), keyBytes(key)]);
+}
+
+function nameKey(prefix: string, lease: LeaseName): Buffer {
+  const key = numberKey(prefix, 0);
+  writeLease(key, lease, prefix.length);
+  return key;
+}
+
+/** The lease that the key of a record names. */
+function nameIn(logical: Buffer): LeaseName {
+  const leaseId = longLeaseId(logical, 1);
+  return { id: readLease(logical, 1), ...(leaseId !== undefined && { leaseId }) };
+}
+
+function hashOf(lease: LeaseState): Hash64 {
+  return recordHash(leaseKey(lease), encodeAs(LEASE, lease));
+}

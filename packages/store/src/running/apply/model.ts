@@ -1,0 +1,836 @@
+/**
+ * What commands do to the state, exactly once (PROTOCOL, "Exactly once"). The result depends on the log
+ * alone: this class has no clock but cluster time, and reads nothing but the state. It never writes to the
+ * disk.
+ */
+import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
+import {
+  type Asker,
+  type AuthReport,
+  type ClusterMs,
+  type Command,
+  type CommandResult,
+  type Held,
+  HISTORY_LEVEL,
+  holdsPrograms,
+  IDENTITY_LEVEL,
+  JOBS_LEVEL,
+  journalPrefix,
+  JOURNALS_LEVEL,
+  type LeaseId,
+  LEVEL,
+  nameOfOwner,
+  NO_ORIGIN,
+  NO_TOKEN,
+  type Origin,
+  OWN_TOKEN,
+  type Revision,
+  type RevisionNote,
+  type RightsCommand,
+  ROLES_LEVEL,
+  TIMES_LEVEL,
+  type TokenId,
+  TXN_KEPT_RESULT_BYTES_MAX,
+  TXN_RESULT_BYTES_MAX,
+  type TxnCommand,
+} from '@kvd/protocol';
+import { compareLeaders, type LeaderBallot } from '@kvd/replica';
+import { keyText } from '../../bytes/bytes.js';
+import type { Hash64 } from '../../bytes/content-hash.js';
+import { leaseName } from '../../bytes/lease-name.js';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { VersionSpans } from '../history/version-spans.js';
+import { addConfiguration, levelAt, trimConfigurations } from '../state/configurations.js';
+import type { KvStateOptions } from '../state/kv-state-options.js';
+import type { LoadedState } from '../state/state-loader.js';
+import type { TextRange } from '../state/key-range.js';
+import type { Retention, StateHead } from '../state/state-records.js';
+import {
+  type Decoded,
+  type DecodedBatch,
+  errorResult,
+  levelNeeded,
+  NO_BATCH,
+  type PlainCommand,
+  rangesIn,
+} from './batches.js';
+import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
+import type { IdempotencyTable } from './idempotency.js';
+import { type JournalTable, NewNumbers, numberIn, TOO_MANY_JOURNALS } from './journals.js';
+import { type Change, KeySpace } from './key-space.js';
+import { Judge } from './judge.js';
+import type { LeaseTable } from './leases.js';
+import type { RightsTable } from './rights.js';
+import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
+import type { Taker } from './taker.js';
+import { Dealer } from '../queues/dealer.js';
+import type { QueueIndex } from '../queues/queue-index.js';
+import { asText, type QueueTable, QUEUES } from '../queues/queue-table.js';
+import { isFailure, type LiveIn, noLease, runTxn, type TxnCall } from './txn.js';
+import { Victims } from './victims.js';
+
+/** A slot holds fewer commands than this, so slot * this + index is a unique number for a command. */
+const COMMANDS_PER_SLOT = 2 ** 16;
+const DONE: CommandResult = { type: 'done' };
+const NO_KEY = new Uint8Array(0);
+/**
+ * The result of a command above the level in force. Members of a lower level do nothing with it either. A
+ * leader does not propose such a command.
+ */
+const LEVEL_TOO_LOW = errorResult('KVD_LEVEL_TOO_LOW', 'not every member understands this command');
+/**
+ * Stored in place of a result after a client asked what became of an operation that was never applied. No
+ * command returns this error by itself. The text is part of the content hash, so it must never change.
+ */
+const FENCED = errorResult(
+  'KVD_FENCED',
+  'it was asked what became of this, when nothing had: now nothing will',
+);
+
+type Mutation = Extract<Command, { readonly origin: Origin }>;
+type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
+
+/** The circumstances in which a command runs. */
+interface Call {
+  /** A number for the slot and the place in its batch. */
+  readonly position: number;
+  readonly wallMs: number;
+  readonly ranges: PreparedRanges;
+  readonly inSlot: SlotTally;
+  readonly idempotencyKey: Uint8Array;
+  /** The name of the token that asks; empty: it came without one. */
+  readonly asker: string;
+  readonly isAdmin: boolean;
+  /** The owner of the token that asks, to judge whether it may take more. */
+  readonly taker: Taker;
+  readonly principal: string;
+  readonly reason: string;
+}
+
+export class StateModel {
+  readonly generation: number;
+  readonly space: KeySpace;
+  /** Where earlier versions lie on disk. */
+  readonly spans: VersionSpans;
+  readonly sessions: SessionTable;
+  readonly idempotency: IdempotencyTable;
+  readonly leases: LeaseTable;
+  readonly rights: RightsTable;
+  readonly journals: JournalTable;
+  readonly queues: QueueTable;
+  readonly judge: Judge;
+  private readonly dealer: Dealer;
+  appliedThrough: Slot;
+  clusterMs: ClusterMs;
+  compactRevision: Revision;
+  /** The one for the keys of programs, if it is higher. */
+  private programsCompactRevision: Revision;
+  retention: Retention;
+  configurations: readonly ConfigurationAt[];
+  /** The highest ballot of the batches applied. */
+  leader: LeaderBallot;
+  readonly runningHash: Hash64;
+  /** The highest level that this program understands. */
+  private readonly level: number;
+  /** That of the slot that is applied. */
+  private slotLevel = 0;
+
+  constructor(store: OrderedStore, loaded: LoadedState, options: KvStateOptions) {
+    const { head, sessions, idempotency, leases, rights, journals, queues } = loaded;
+    this.generation = head.generation;
+    this.sessions = sessions;
+    this.idempotency = idempotency;
+    this.leases = leases;
+    this.rights = rights;
+    this.journals = journals;
+    this.judge = new Judge(rights, sessions, leases);
+    this.space = new KeySpace(store, head, leases, options);
+    this.queues = queues;
+    this.dealer = new Dealer(this.space, journals, queues);
+    this.spans = new VersionSpans(options.spanRevisions, options.versions);
+    for (const { hash } of this.tables) this.space.hash.subtract(hash);
+    this.appliedThrough = head.appliedThrough;
+    this.clusterMs = head.clusterMs;
+    this.rights.clusterMs = head.clusterMs;
+    this.compactRevision = head.compactRevision;
+    this.programsCompactRevision = head.programsCompactRevision;
+    this.retention = head.retention;
+    this.configurations = head.configurations;
+    this.leader = head.leader;
+    this.runningHash = head.runningHash.clone();
+    this.level = options.level ?? LEVEL;
+  }
+
+  get revision(): Revision {
+    return this.space.revision;
+  }
+
+  contentHash(): Hash64 {
+    const sum = this.space.hash.clone();
+    for (const { hash } of this.tables) sum.add(hash);
+    return sum;
+  }
+
+  /** Everything in the state except the keys. */
+  private get tables(): readonly { readonly hash: Hash64 }[] {
+    return [this.sessions, this.idempotency, this.leases, this.rights, this.journals];
+  }
+
+  /** Reads of this range below this revision are refused: they could not tell everything. */
+  compactRevisionOf(range: TextRange): Revision {
+    const { compactRevision, programsCompactRevision } = this;
+    return holdsPrograms(range) ? Math.max(compactRevision, programsCompactRevision) : compactRevision;
+  }
+
+  /** May what programs did to their keys in this revision be gone, though others did not? */
+  mayLack(revision: Revision): boolean {
+    return revision <= this.programsCompactRevision;
+  }
+
+  /** The head of the state as of now. The history on the disk is as in the present one. */
+  head({ kept, programsFrom }: StateHead): StateHead {
+    const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
+      this;
+    const { others, programs } = this.space.meters;
+    // Members of lower levels would not understand the marks.
+    const hasMarks = this.levelAt(appliedThrough + 1) >= HISTORY_LEVEL;
+    const marks = {
+      others: hasMarks ? [...others.marks] : [],
+      programs: hasMarks ? [...programs.marks] : [],
+    };
+    return {
+      generation,
+      appliedThrough,
+      revision,
+      programsCompactRevision: this.programsCompactRevision,
+      programsFrom,
+      marks,
+      clusterMs,
+      runningHash: this.runningHash.clone(),
+      contentHash: this.contentHash(),
+      keys: this.space.keys,
+      configurations,
+      compactRevision,
+      retention,
+      kept,
+      leader: this.leader,
+    };
+  }
+
+  /**
+   * Applies a slot; the caller makes sure that slots come in order (S6). `decoded`: the value's batch. The commands
+   * after the one that made `lastRevision` are left out.
+   */
+  apply(
+    slot: Slot,
+    value: Value,
+    decoded: DecodedBatch,
+    ranges: PreparedRanges,
+    lastRevision = Number.POSITIVE_INFINITY,
+  ): readonly CommandResult[] {
+    if (value.type === 'configuration') {
+      this.configurations = addConfiguration(this.configurations, slot, value.configuration);
+    }
+    this.journals.enter(this.configurations.at(-1)?.configuration.clusterId ?? '', slot);
+    const batch = this.isOvertaken(decoded.ballot) ? NO_BATCH : decoded;
+    if (batch.ballot.counter > 0) this.leader = batch.ballot;
+    this.advanceClock(batch.clusterMs);
+    const { wallMs } = batch;
+    const level = this.levelAt(slot);
+    this.slotLevel = level;
+    const inSlot = { deleted: 0 };
+    if (level >= IDENTITY_LEVEL && wallMs > 0) this.rights.endByClusterTime(wallMs);
+    const results = batch.commands.map((command, index) => {
+      if (this.revision >= lastRevision) return DONE;
+      if (levelNeeded(batch, index) > level) return LEVEL_TOO_LOW;
+      const token = batch.tokens[index] ?? NO_TOKEN;
+      const asker: Asker | null = this.rights.askerOf(token, wallMs);
+      const refusal = this.judge.refusalOfCommand(command, asker);
+      if (refusal !== null) return errorResult(refusal.code, refusal.message);
+      const position = slot * COMMANDS_PER_SLOT + index;
+      return this.run(command, {
+        position,
+        wallMs,
+        ranges,
+        inSlot,
+        idempotencyKey: NO_KEY,
+        asker: asker?.name ?? '',
+        isAdmin: asker?.admin ?? false,
+        taker: { owner: asker?.owner ?? '', isReplica: token === OWN_TOKEN, level },
+        principal: asker?.name ?? '',
+        reason: '',
+      });
+    });
+    for (const meter of Object.values(this.space.meters)) meter.mark(this.clusterMs);
+    this.appliedThrough = slot;
+    this.configurations = trimConfigurations(this.configurations, slot);
+    this.chain(slot);
+    return results;
+  }
+
+  /**
+   * Rule: a batch of a lower ballot than one applied before does nothing. Neither its commands nor its time
+   *   count.
+   * Why: its leader was overtaken when too few had accepted the batch, and a later leader had to propose it
+   *   again. Its clients may have sent their requests again long ago, and the results that would show this
+   *   may be forgotten. Leases may have been granted since by an earlier cluster time than the batch has.
+   * Why safe: nobody was told of its results. Its leader would answer when it applies the slot, and there the
+   *   batch does nothing either.
+   */
+  private isOvertaken(ballot: LeaderBallot): boolean {
+    return ballot.counter > 0 && compareLeaders(ballot, this.leader) < 0;
+  }
+
+  /** Rights as they are told. Members of lower levels know only a part. */
+  report(token: TokenId, wallMs: number, list: boolean): AuthReport {
+    const { roles = [], ...report } = this.rights.report(token, wallMs, list);
+    if (this.levelAt(this.appliedThrough + 1) < ROLES_LEVEL) {
+      const tokens = report.tokens.map(({ name, id, rights, createdMs }) => ({
+        name,
+        id,
+        rights,
+        createdMs,
+      }));
+      return { ...report, tokens };
+    }
+    if (!list) return { ...report, roles };
+    return {
+      ...report,
+      roles,
+      tokens: report.tokens.map((each) => ({ ...each, held: this.heldBy(each.name) })),
+    };
+  }
+
+  private heldBy(name: string): Held {
+    const owner = this.rights.ownerNamed(name);
+    return {
+      sessions: this.sessions.countOf(owner),
+      leases: this.leases.countOf(owner),
+      idempotencyKeys: this.idempotency.countOf(owner),
+    };
+  }
+
+  /** The level that decides which commands count in a slot. */
+  levelAt(slot: Slot): number {
+    return Math.min(this.level, levelAt(this.configurations, slot));
+  }
+
+  /**
+   * Moves cluster time on; it never goes back. Sessions and results expire before the commands of the slot
+   * run.
+   */
+  private advanceClock(clusterMs: ClusterMs): void {
+    if (clusterMs <= this.clusterMs) return;
+    this.clusterMs = clusterMs;
+    this.rights.clusterMs = clusterMs;
+    this.sessions.expire(clusterMs);
+    this.idempotency.expire(clusterMs);
+  }
+
+  /** S12: the running hash covers every effect of the slot, because it includes the content hash. */
+  private chain(slot: Slot): void {
+    const content = this.contentHash();
+    const latest = this.configurations.at(-1)?.slot ?? 0;
+    const { keepRevisions, keepMs } = this.retention;
+    const { revision, clusterMs, compactRevision } = this;
+    for (const value of [slot, revision, clusterMs, content.a, content.b, latest])
+      this.runningHash.mix(value);
+    for (const value of [compactRevision, keepRevisions, keepMs]) this.runningHash.mix(value);
+    // Below HISTORY_LEVEL it is always 0, and members of lower levels do not know it.
+    if (this.programsCompactRevision > 0) this.runningHash.mix(this.programsCompactRevision);
+  }
+
+  /**
+   * True if the command was applied before, or never will be: its answer does not depend on keys. `owner` is
+   * that of its token.
+   */
+  isAnswered(decoded: Decoded, owner: string): boolean {
+    if (decoded.type === 'error') return true;
+    if (decoded.type === 'keyed') {
+      const key = this.ownKey(decoded.idempotencyKey, owner);
+      return this.idempotency.resultOf(key) !== undefined || this.isAnswered(decoded.inner, owner);
+    }
+    const { command } = decoded;
+    if (!('origin' in command) || command.origin.session === 0) return false;
+    const session = this.sessions.get(command.origin.session);
+    return (
+      session === undefined ||
+      command.origin.sequence < session.lowest ||
+      session.results.has(command.origin.sequence)
+    );
+  }
+
+  /** The error that the command would get now because of its ranges; null if there is none. */
+  refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
+    if (decoded.type === 'keyed') return this.refusalOf(decoded.inner, ranges);
+    if (decoded.type === 'error') return null;
+    const { command } = decoded;
+    if (command.type !== 'delete-range' && command.type !== 'txn') return null;
+    const live = this.live(ranges, { deleted: 0 });
+    if (command.type !== 'txn') return tooLarge(live(command));
+    const numbers = new NewNumbers(this.journals, NOBODY);
+    const call = { ...this.txnCall, bytesMax: TXN_RESULT_BYTES_MAX, position: 0, wallMs: 0 };
+    return tooLarge(runTxn(this.space, command, { ...call, liveIn: live, numbers }));
+  }
+
+  private run(decoded: Decoded, call: Call): CommandResult {
+    switch (decoded.type) {
+      case 'error':
+        return decoded.result;
+      case 'keyed':
+        return this.runKeyed(decoded, call);
+      case 'plain': {
+        const { reason } = decoded;
+        // What a token proves counts, and not what the client says.
+        const principal = call.asker || decoded.principal;
+        return this.runPlain(
+          decoded.command,
+          principal + reason === '' ? call : { ...call, principal, reason },
+        );
+      }
+    }
+  }
+
+  private runKeyed(
+    { idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>,
+    call: Call,
+  ): CommandResult {
+    // The answer would be kept under the key, could be asked about again, and so on without end.
+    if (inner.type === 'plain' && ASKS.has(inner.command.type))
+      return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
+    const key = this.ownKey(idempotencyKey, call.taker.owner);
+    const known = this.idempotency.find(key, bytes);
+    if (known === 'conflict') {
+      return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
+    }
+    if (known !== undefined) return known;
+    if (!this.idempotency.mayKeep(call.taker)) return TOO_MANY_KEYS;
+    const result = this.run(inner, { ...call, idempotencyKey });
+    // A session keeps the results of its own commands, so nothing is lost if there is no room here.
+    const isSurplus =
+      isNumbered(inner) && !this.idempotency.mayKeepLarge(call.taker) && largeBytesOf(result) > 0;
+    if (result.type !== 'error' && !isSurplus) this.idempotency.keep(key, bytes, result, this.clusterMs);
+    return result;
+  }
+
+  /**
+   * An idempotency key as the table has it. While rights are on, each token has keys of its own, so nobody gets
+   * another's result. A request from before may be repeated, and must not be done twice.
+   */
+  private ownKey(key: Uint8Array, owner: string): Uint8Array {
+    if (owner === '') return key;
+    const own = Buffer.concat([Buffer.from(`${owner}\0`), key]);
+    if (this.idempotency.resultOf(own) !== undefined) return own;
+    if (!this.rights.enabled) return key;
+    return this.idempotency.resultOf(key) !== undefined && !this.isOfToken(key) ? key : own;
+  }
+
+  /** True if the key belongs to a token, as the table writes it. */
+  private isOfToken(key: Uint8Array): boolean {
+    const end = key.indexOf(0);
+    if (end <= 0) return false;
+    const name = nameOfOwner(Buffer.from(key.subarray(0, end)).toString('utf8'));
+    return this.rights.has(name) || this.rights.wasRevoked(name);
+  }
+
+  private runPlain(command: PlainCommand, call: Call): CommandResult {
+    switch (command.type) {
+      case 'open-session':
+        return this.openSession(call, command.principal ?? '');
+      case 'keep-alive': {
+        const session = this.sessions.get(command.session);
+        if (session === undefined) return expired(command.session);
+        this.sessions.touch(session, this.clusterMs);
+        return DONE;
+      }
+      case 'close-session': {
+        const session = this.sessions.get(command.session);
+        if (session !== undefined) this.sessions.remove(session);
+        return DONE;
+      }
+      case 'lease-keep-alive':
+        return this.keepLeaseAlive(command.lease);
+      case 'expire-leases':
+        for (const lease of command.leases) this.expireLease(lease, call);
+        return DONE;
+      case 'tend-queues':
+        return this.tendQueues(command, call);
+      case 'compact':
+      case 'compact-programs':
+        return this.compact(command);
+      case 'outcome':
+        return this.outcome(command.session, command.sequence, call);
+      case 'keyed-outcome':
+        return this.keyedOutcome(command.idempotencyKey, call);
+      default:
+        return command.origin.session === 0
+          ? this.mutate(command, call, null)
+          : this.mutateOnce(command, call);
+    }
+  }
+
+  private openSession({ position, taker }: Call, principal: string): CommandResult {
+    if (!this.sessions.mayOpen(taker)) return errorResult('KVD_OVERLOADED', 'too many sessions are open');
+    this.sessions.open(position, this.clusterMs, taker.owner || principal);
+    return { type: 'session', session: position };
+  }
+
+  /**
+   * Runs a command of a session once. A retry gets the stored result. Errors are not stored: they changed
+   * nothing, so a later try may succeed. (S8)
+   */
+  private mutateOnce(command: Mutation, call: Call): CommandResult {
+    const { session: id, sequence, lowestUnanswered } = command.origin;
+    const session = this.sessions.get(id);
+    if (session === undefined) return expired(id);
+    this.sessions.touch(session, this.clusterMs);
+    if (sequence < session.lowest) {
+      const message = `session ${id} has acknowledged all results below ${session.lowest}, so that of ${sequence} is gone`;
+      return errorResult('KVD_SEQUENCE_FORGOTTEN', message);
+    }
+    this.sessions.advance(session, lowestUnanswered);
+    const stored = session.results.get(sequence);
+    if (stored !== undefined) return stored;
+    if (!this.sessions.hasRoom(session, call.taker)) return noRoom(id);
+    const result = this.mutate(command, call, session);
+    // A client that revokes its own token ends this session.
+    const isOpen = this.sessions.get(id) === session;
+    if (isOpen && result.type !== 'error' && mayChange(command))
+      this.sessions.store(session, sequence, result);
+    return result;
+  }
+
+  private mutate(command: Mutation, call: Call, session: Session | null): CommandResult {
+    // Checked after the stored results, so that a retry always gets its answer.
+    if (rangesIn(command).some((range) => call.ranges.refused.has(range)))
+      return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
+    switch (command.type) {
+      case 'put':
+        return this.put(command.key, command.value, call, this.note(command.origin, call, session));
+      case 'delete':
+        return this.delete(command.key, this.note(command.origin, call, session));
+      case 'delete-range': {
+        const live = this.live(call.ranges, call.inSlot)(command);
+        if (isFailure(live)) return live;
+        return this.deleteAll(this.space.changesOf(live), this.note(command.origin, call, session));
+      }
+      case 'txn':
+        return this.txn(command, call, session);
+      case 'lease-grant':
+        return this.grantLease(command, call);
+      case 'lease-revoke':
+        return this.endLease(command.lease, call, this.note(command.origin, call, session));
+      case 'set-retention':
+        this.retention = { keepRevisions: command.keepRevisions, keepMs: command.keepMs };
+        return DONE;
+      case 'keep-journal':
+        return this.keepJournal(command, call);
+      case 'token-create':
+      case 'token-rotate':
+      case 'token-update':
+      case 'token-password':
+      case 'token-role':
+      case 'role-create':
+      case 'role-delete':
+      case 'role-grant':
+      case 'auth-enable':
+      case 'auth-resume':
+      case 'auth-disable':
+      case 'login-key':
+        return this.changeRights(command, call);
+      case 'token-revoke':
+        return this.revokeToken(command, call);
+    }
+  }
+
+  private keepJournal(
+    { journal, keepEntries, keepMs }: CommandOf<'keep-journal'>,
+    { taker }: Call,
+  ): CommandResult {
+    const prefix = journalPrefix(journal);
+    if (!this.journals.has(prefix) && !this.journals.mayBegin(taker)) return TOO_MANY_JOURNALS;
+    this.journals.keep(prefix, { keepEntries, keepMs }, taker, this.clusterMs);
+    return DONE;
+  }
+
+  private changeRights(command: RightsCommand, { position, wallMs, taker, asker }: Call): CommandResult {
+    return this.rights.run(command, { position, wallMs, level: taker.level, by: asker });
+  }
+
+  private revokeToken(command: CommandOf<'token-revoke'>, call: Call): CommandResult {
+    const owner = this.rights.ownerNamed(command.name);
+    const result = this.changeRights(command, call);
+    if (result.type !== 'error' && call.taker.level >= IDENTITY_LEVEL) this.sessions.endOf(owner);
+    return result;
+  }
+
+  private put(key: Uint8Array, value: Uint8Array, call: Call, note: RevisionNote): CommandResult {
+    const text = keyText(key);
+    this.noteNumber(text, call);
+    const before = this.space.lend(text);
+    const after = this.space.recordOfPut(key, value, before);
+    return { type: 'put', revision: this.commit([{ key: text, before, after }], note) };
+  }
+
+  /** The key may be that of a journal entry or a job whose number its writer has chosen. */
+  private noteNumber(key: string, { taker }: Call): void {
+    const found = taker.level < JOURNALS_LEVEL ? null : numberIn(key, taker.level);
+    if (found !== null) this.journals.note(found, taker, this.clusterMs);
+  }
+
+  private delete(key: Uint8Array, note: RevisionNote): CommandResult {
+    const text = keyText(key);
+    const before = this.space.lend(text);
+    return this.deleteAll(before === null ? [] : [{ key: text, before, after: null }], note);
+  }
+
+  private deleteAll(changes: readonly (Change | Victims)[], note: RevisionNote): CommandResult {
+    let deleted = 0;
+    for (const change of changes) deleted += change instanceof Victims ? change.length : 1;
+    const revision = deleted === 0 ? this.revision : this.commit(changes, note);
+    return { type: 'deleted', revision, deleted };
+  }
+
+  private commit(changes: readonly (Change | Victims)[], note: RevisionNote): Revision {
+    if (!areSingle(changes)) {
+      for (const change of changes)
+        if (change instanceof Victims) this.queues.noteVictims(change);
+        else this.queues.note(change.key, change.after);
+      return this.space.commitLarge(changes, note);
+    }
+    const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES));
+    return this.space.commit(isOfQueue ? this.withJobs(changes, note) : changes, note);
+  }
+
+  /** Adds what queues do by themselves after these changes. `due`: queues to look at in any case. */
+  private withJobs(
+    changes: readonly Change[],
+    { wallMs }: RevisionNote,
+    due: readonly QueueIndex[] = [],
+  ): readonly Change[] {
+    if (this.slotLevel >= JOBS_LEVEL)
+      return this.dealer.settle(changes, { clusterMs: this.clusterMs, wallMs }, due);
+    for (const { key, after } of changes) this.queues.note(key, after);
+    return changes;
+  }
+
+  private tendQueues({ queues, times }: CommandOf<'tend-queues'>, call: Call): CommandResult {
+    const { space, clusterMs } = this;
+    const { position, wallMs } = call;
+    const success = this.dealer.operationsOf(times, wallMs);
+    const numbers = new NewNumbers(this.journals, call.taker);
+    const done = runTxn(
+      space,
+      { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] },
+      {
+        ...this.txnCall,
+        liveIn: this.live(call.ranges, call.inSlot),
+        numbers,
+        position,
+        wallMs,
+        bytesMax: TXN_RESULT_BYTES_MAX,
+      },
+    );
+    if (isFailure(done)) return done;
+    numbers.commit(clusterMs);
+    const due = queues.flatMap((name) => this.queues.get(asText(name)) ?? []);
+    const note = { ...NO_NOTE, wallMs, clusterMs: this.notedMs, reason: 'time has come for jobs' };
+    const changes = this.withJobs(done.changes as readonly Change[], note, due);
+    if (changes.length > 0) space.commit(changes, note);
+    return DONE;
+  }
+
+  private get txnCall(): Pick<TxnCall, 'queues' | 'level'> {
+    return { queues: this.queues, level: this.slotLevel };
+  }
+
+  private txn(command: TxnCommand, call: Call, session: Session | null): CommandResult {
+    const isKept = mayChange(command) || call.idempotencyKey.length > 0;
+    const bytesMax = isKept ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX;
+    const numbers = new NewNumbers(this.journals, call.taker);
+    const { position, wallMs } = call;
+    const live = this.live(call.ranges, call.inSlot);
+    const spot = { ...this.txnCall, position, wallMs };
+    const done = runTxn(this.space, command, { ...spot, liveIn: live, numbers, bytesMax });
+    if (isFailure(done)) return done;
+    const { succeeded, changes, results } = done;
+    const result = { type: 'txn', revision: this.revision, succeeded, results } as const;
+    if (isKept && !this.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
+      return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
+    if (changes.length === 0) return result;
+    numbers.commit(this.clusterMs);
+    for (const change of changes)
+      if (!(change instanceof Victims) && change.after !== null) this.noteNumber(change.key, call);
+    return { ...result, revision: this.commit(changes, this.note(command.origin, call, session)) };
+  }
+
+  /** Can a large result be kept, both in the session and under the idempotency key? */
+  private hasRoomForLarge({ idempotencyKey, taker }: Call, session: Session | null): boolean {
+    if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
+    return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
+  }
+
+  /** Looks up the ranges of one command, in order. */
+  private live(ranges: PreparedRanges, inSlot: SlotTally): LiveIn {
+    const tally = new CommandTally(inSlot);
+    return (range) => {
+      const loaded = ranges.disk.get(range);
+      if (loaded === undefined) throw new Error('S6: a range is read that was not prepared');
+      const layers = new Set([...this.space.writeBack.layers(), ...loaded.layers]);
+      const live = liveIn(range, [...layers], loaded.victims);
+      return isFailure(live) ? live : (tally.refusalOf(range, live) ?? live);
+    };
+  }
+
+  private grantLease({ id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>, call: Call): CommandResult {
+    const { leases } = this;
+    if (!leases.mayGrant(call.taker)) return errorResult('KVD_OVERLOADED', 'too many leases are held');
+    const name = id === undefined ? { id: leases.freeFrom(call.position) } : leaseName(id);
+    if (leases.get(name.id) !== undefined) return errorResult('KVD_LEASE_EXISTS', `there is a lease ${id}`);
+    leases.grant(name, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: call.taker.owner });
+    return { type: 'lease', lease: name.id, ttlMs };
+  }
+
+  private keepLeaseAlive(id: LeaseId): CommandResult {
+    const lease = this.leases.get(id);
+    if (lease === undefined) return noLease(id);
+    this.leases.keepAlive(lease, this.clusterMs);
+    return { type: 'lease', lease: id, ttlMs: lease.ttlMs };
+  }
+
+  /** Ends the lease, unless it was kept alive since the leader proposed its end. */
+  private expireLease(id: LeaseId, call: Call): void {
+    const lease = this.leases.get(id);
+    if (lease === undefined || lease.expiresMs > this.clusterMs) return;
+    const { wallMs } = call;
+    const note = { ...NO_NOTE, wallMs, clusterMs: this.notedMs, reason: `lease ${id} expired` };
+    this.endLease(id, call, note);
+  }
+
+  private endLease(id: LeaseId, { ranges }: Call, note: RevisionNote): CommandResult {
+    const lease = this.leases.get(id);
+    if (lease === undefined) return noLease(id);
+    const changes = this.space.endOf(lease, ranges.leases.get(id));
+    this.leases.remove(lease);
+    return this.deleteAll(changes, note);
+  }
+
+  private compact({ type, revision }: CommandOf<'compact' | 'compact-programs'>): CommandResult {
+    if (revision > this.revision) {
+      return errorResult('KVD_FUTURE_REVISION', `the cluster is at revision ${this.revision}`);
+    }
+    const { others, programs } = this.space.meters;
+    programs.forget(revision);
+    if (type === 'compact') {
+      others.forget(revision);
+      this.compactRevision = Math.max(this.compactRevision, revision);
+    } else this.programsCompactRevision = Math.max(this.programsCompactRevision, revision);
+    return DONE;
+  }
+
+  /** What became of an operation. If it was not applied, a stored error makes sure that it never will be. */
+  private outcome(id: number, sequence: number, { taker }: Call): CommandResult {
+    const session = this.sessions.get(id);
+    if (session === undefined) return outcomeOf({ status: 'forgotten' });
+    const stored = session.results.get(sequence);
+    if (stored !== undefined) return became(stored);
+    if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
+    if (!this.sessions.hasRoom(session, taker)) return noRoom(id);
+    this.sessions.store(session, sequence, FENCED);
+    return outcomeOf({ status: 'never' });
+  }
+
+  private keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker }: Call): CommandResult {
+    const key = this.ownKey(idempotencyKey, taker.owner);
+    // The result of a key from before the tokens may be for somebody else.
+    const isFromBefore = asker !== '' && key === idempotencyKey;
+    if (this.rights.enabled && isFromBefore && !isAdmin) return FOREIGN_KEY;
+    const kept = this.idempotency.resultOf(key);
+    if (kept !== undefined) return became(kept);
+    if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
+    this.idempotency.fence(key, FENCED, this.clusterMs);
+    return outcomeOf({ status: 'never' });
+  }
+
+  private note(origin: Origin, call: Call, session: Session | null): RevisionNote {
+    return {
+      wallMs: call.wallMs,
+      session: origin.session,
+      sequence: origin.sequence,
+      idempotencyKey: call.idempotencyKey,
+      principal: call.principal === '' && session !== null ? nameOfOwner(session.principal) : call.principal,
+      reason: call.reason,
+      clusterMs: this.notedMs,
+    };
+  }
+
+  /** Cluster time for the history. 0: members of earlier releases could not read it. */
+  private get notedMs(): ClusterMs {
+    return this.slotLevel >= TIMES_LEVEL ? this.clusterMs : 0;
+  }
+}
+
+/** Used for a command that is only tried, before it is carried out. */
+const NOBODY: Taker = { owner: '', isReplica: true, level: LEVEL };
+
+function tooLarge(done: ReturnType<LiveIn> | ReturnType<typeof runTxn>): CommandResult | null {
+  return isFailure(done) && done.code === 'KVD_TOO_LARGE' ? done : null;
+}
+
+function areSingle(changes: readonly (Change | Victims)[]): changes is readonly Change[] {
+  return !changes.some((change) => change instanceof Victims);
+}
+
+const NO_NOTE: RevisionNote = {
+  wallMs: 0,
+  session: 0,
+  sequence: 0,
+  idempotencyKey: NO_KEY,
+  principal: '',
+  reason: '',
+};
+
+const TOO_MANY_KEYS = errorResult('KVD_OVERLOADED', 'too many Idempotency-Keys are in use');
+
+const FOREIGN_KEY = errorResult(
+  'KVD_FORBIDDEN',
+  'this Idempotency-Key is from before the rights: an admin may ask about it, or repeat the request with it',
+);
+
+const ASKS: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
+
+/** True if the command may change something in some state. Its result is then stored for a retry. */
+function mayChange(command: Mutation): boolean {
+  if (command.type !== 'txn') return true;
+  return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
+}
+
+/** True if the command has a sequence number in a session. */
+function isNumbered(decoded: Decoded): boolean {
+  return decoded.type === 'plain' && 'origin' in decoded.command && decoded.command.origin.session > 0;
+}
+
+type Outcome = Extract<CommandResult, { type: 'outcome' }>['outcome'];
+
+function outcomeOf(outcome: Outcome): CommandResult {
+  return { type: 'outcome', outcome };
+}
+
+function became(stored: CommandResult): CommandResult {
+  const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
+  return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: stored });
+}
+
+function noRoom(session: number): CommandResult {
+  return errorResult(
+    'KVD_OVERLOADED',
+    `session ${session} has too many results that its client has not acknowledged`,
+  );
+}
+
+function expired(session: number): CommandResult {
+  return errorResult(
+    'KVD_SESSION_EXPIRED',
+    `session ${session} is not open: it expired, was closed, or never existed`,
+  );
+}

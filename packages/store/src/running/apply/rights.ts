@@ -1,0 +1,646 @@
+/**
+ * Tokens, and whether rights are on. The table is part of the state: it depends on the log alone. It lies in
+ * memory, and flushes write what changed. RIGHTS.md has the rules.
+ */
+import {
+  type Asker,
+  askerOf,
+  type AuthReport,
+  bin,
+  bool,
+  certificateIdOf,
+  type ClusterMs,
+  type CommandResult,
+  datedCertificateIdOf,
+  encodeAs,
+  hasSecret,
+  IDENTITY_LEVEL,
+  LOGIN_KEY_BYTES,
+  LOGIN_KEYS_MAX,
+  type MoreRights,
+  moreRights,
+  NO_MORE,
+  NO_TOKEN,
+  optional,
+  OWN_TOKEN,
+  type Password,
+  password,
+  record,
+  type RightsChange,
+  type RightsCommand,
+  isBuiltIn,
+  ROLES_LEVEL,
+  ROOT_ROLE,
+  sentIdOf,
+  splitSentId,
+  type Token,
+  tokenFields,
+  type TokenId,
+  type TokenRights,
+  TOKEN_ROLES_MAX,
+  TOKENS_MAX,
+  uint,
+} from '@kvd/protocol';
+import { grownRecord } from '../../bytes/grown-record.js';
+import { Hash64, recordHash } from '../../bytes/content-hash.js';
+import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
+import type { StoreOp } from '../../database/ordered-store.js';
+import { KIND_RIGHTS } from '../state/state-records.js';
+import { errorResult } from './batches.js';
+import { type Revocation, REVOCATION, RevokedNames } from './revoked-names.js';
+import { ROLE, RoleTable } from './roles.js';
+
+/** A token as the state has it. What was added at IDENTITY_LEVEL is 0 in tokens from before. */
+interface StoredToken extends Token {
+  /** A number that every new token gets. It stays when the token gets another secret or other rights. */
+  readonly identity: number;
+  /** When it ends, on the cluster's clock; 0: `rights.endsMs` decides, on the wall's. */
+  readonly endsAtMs: ClusterMs;
+  /** Certificates that are valid from earlier on do not stand for it, because the name was revoked then. */
+  readonly certificatesFromMs: number;
+  readonly more: MoreRights;
+  readonly password: Password | null;
+}
+
+type CommandOf<Type> = Extract<RightsCommand, { readonly type: Type }>;
+
+/** A token with what it may do. That is worked out when it is next used: thousands may have a role that changes. */
+class Kept {
+  private known: Asker | null = null;
+
+  constructor(
+    readonly token: StoredToken,
+    private readonly roles: RoleTable,
+  ) {}
+
+  get asker(): Asker {
+    if (this.known === null) {
+      const { roles, ranges } = this.token.more;
+      const rights = { ...this.token.rights, admin: isAdmin(this.token) };
+      const all = [...ranges, ...this.roles.rangesOf(roles)];
+      this.known = askerOf({ ...this.token, rights, roles, ranges: all });
+    }
+    return this.known;
+  }
+
+  /** A role of the token has changed. */
+  forgetAsker(): void {
+    this.known = null;
+  }
+}
+
+/** The circumstances of a command that changes rights. */
+export interface RightsCall {
+  /** A number for the slot and the place in its batch. */
+  readonly position: number;
+  readonly wallMs: number;
+  /** The level of the slot. */
+  readonly level: number;
+  /** The name of the token that asks. */
+  readonly by: string;
+}
+
+const SETTINGS = record<{ enabled: boolean }>('settings of rights', { enabled: bool('enabled') });
+/** The settings have the key that a token without a name would have. There is a record only while rights are on. */
+const SETTINGS_KEY = '';
+/** Begins the keys of names that were revoked. Names have no control characters. */
+const REVOKED_PREFIX = '\x01';
+const ROLE_PREFIX = '\x02';
+const LOGIN_KEYS = '\x03';
+/** The keys for logins, one after the other; the latest comes last. */
+const KEYS = record<{ keys: Uint8Array }>('login keys', {
+  keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
+});
+const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token>>(
+  'token',
+  tokenFields,
+  {
+    identity: uint('identity'),
+    endsAtMs: uint('end on the cluster clock'),
+    certificatesFromMs: uint('first certificate'),
+    more: moreRights,
+    password: optional(password),
+  },
+  () => FROM_BEFORE,
+  ({ identity, endsAtMs, certificatesFromMs, more, password: kept }) =>
+    identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 && kept === null,
+);
+const FROM_BEFORE = {
+  identity: 0,
+  endsAtMs: 0,
+  certificatesFromMs: 0,
+  more: NO_MORE,
+  password: null,
+} as const;
+const NO_KEYS = new Uint8Array(0);
+const ON = encodeAs(SETTINGS, { enabled: true });
+const DONE: CommandResult = { type: 'done' };
+const ADMIN: TokenRights = { admin: true, grants: [], endsMs: 0, rate: 0 };
+const REPLICA: Asker = askerOf({ name: '', rights: ADMIN });
+
+export class RightsTable {
+  /** The table's part of the content hash. */
+  readonly hash = new Hash64();
+  /** Changes whenever something in the table does, so that open watches are judged again. */
+  version = 0;
+  private on = false;
+  /** Set by the state whenever time goes on. */
+  clusterMs: ClusterMs = 0;
+  private readonly byName = new Map<string, Kept>();
+  private readonly byId = new Map<TokenId, Kept>();
+  private readonly revoked = new RevokedNames();
+  private readonly roles = new RoleTable();
+  private keys: Uint8Array = NO_KEYS;
+  /** The names of tokens to write, or to remove, in the next flush. */
+  private readonly dirty = new Set<string>();
+  /** The changes that takeNews() returns next. */
+  private readonly news: RightsChange[] = [];
+
+  get enabled(): boolean {
+    return this.on;
+  }
+
+  /** The public keys of replicas that sign logins, one after the other. Another object after each change. */
+  get loginKeys(): Uint8Array {
+    return this.keys;
+  }
+
+  /** The password of the token with this name; null: it has none, or there is no such token. */
+  passwordOf(name: string): Password | null {
+    return this.byName.get(name)?.token.password ?? null;
+  }
+
+  get dirtySize(): number {
+    return this.dirty.size;
+  }
+
+  /** The holder of the token with this id at this time; null: there is no such token, or it has ended. */
+  askerOf(id: TokenId, wallMs: number): Asker | null {
+    if (id === NO_TOKEN) return null;
+    if (id === OWN_TOKEN) return REPLICA;
+    const kept = this.find(id);
+    return kept === undefined || this.hasEnded(kept.token, wallMs) ? null : kept.asker;
+  }
+
+  /** The cluster's time at which the next token ends; null: none does. */
+  get nextEndMs(): ClusterMs | null {
+    let next: ClusterMs | null = null;
+    for (const { token } of this.byName.values())
+      if (token.endsAtMs > this.clusterMs) next = Math.min(next ?? token.endsAtMs, token.endsAtMs);
+    return next;
+  }
+
+  private find(shown: TokenId): Kept | undefined {
+    const id = sentIdOf(shown, IDENTITY_LEVEL);
+    const kept = this.byId.get(id);
+    // A member of a lower level, or one that lags, does not send the date of a certificate.
+    if (kept?.token.id === id || kept?.token.password?.login === id) return kept;
+    if (kept !== undefined) return kept.token.certificatesFromMs === 0 ? kept : undefined;
+    const { undated, validFromMs } = splitSentId(id);
+    const named = this.byId.get(undated);
+    // Certificates tell whole seconds.
+    const isNew = named !== undefined && validFromMs + 1_000 > named.token.certificatesFromMs;
+    return isNew ? named : undefined;
+  }
+
+  private hasEnded({ rights, endsAtMs }: StoredToken, wallMs: number): boolean {
+    if (endsAtMs > 0) return this.clusterMs >= endsAtMs;
+    return rights.endsMs !== 0 && wallMs >= rights.endsMs;
+  }
+
+  /** The name under which the token owns sessions and leases; empty: there is no such token. */
+  ownerNamed(name: string): string {
+    return this.byName.get(name)?.asker.owner ?? '';
+  }
+
+  has(name: string): boolean {
+    return this.byName.has(name);
+  }
+
+  /** Was there a token of this name that is gone? */
+  wasRevoked(name: string): boolean {
+    return this.revoked.get(name) !== undefined;
+  }
+
+  /** The name of a token, even if it has ended; empty: no token has this id. */
+  nameOf(id: TokenId): string {
+    return this.find(id)?.token.name ?? '';
+  }
+
+  /** The name under which the token owns sessions and leases, even if it has ended. */
+  ownerOf(id: TokenId): string {
+    return this.find(id)?.asker.owner ?? '';
+  }
+
+  /** @param list all tokens, and not only the one that asks */
+  report(id: TokenId, wallMs: number, list: boolean): AuthReport {
+    const { name = '', admin = false } = this.askerOf(id, wallMs) ?? {};
+    const own = this.byName.get(name);
+    const told = list ? [...this.byName.values()] : own === undefined ? [] : [own];
+    const tokens = told.map(({ token: { password: kept, ...token } }) => ({
+      ...token,
+      hasPassword: kept !== null,
+    }));
+    tokens.sort((a, b) => (a.name < b.name ? -1 : 1));
+    const roles = this.roles.list(list ? undefined : tokens.flatMap(({ more }) => more.roles));
+    return { enabled: this.on, name, admin, tokens, roles };
+  }
+
+  /** How often the token may ask in a second; 0: there is no limit. */
+  rateOf(id: TokenId): number {
+    return this.on ? (this.find(id)?.token.rights.rate ?? 0) : 0;
+  }
+
+  run(command: RightsCommand, call: RightsCall): CommandResult {
+    const result = this.change(command, call);
+    if (result.type !== 'error')
+      this.news.push({
+        what: command.type,
+        name: 'name' in command ? command.name : '',
+        role: 'role' in command ? command.role : '',
+        by: call.by,
+      });
+    return result;
+  }
+
+  /**
+   * Tokens from before IDENTITY_LEVEL end by the wall clock. From that level on, all end by the cluster's: that never
+   * goes back, and one machine with a wrong clock does not move it.
+   */
+  endByClusterTime(wallMs: number): void {
+    for (const { token } of this.byName.values())
+      if (token.rights.endsMs > 0 && token.endsAtMs === 0)
+        this.replace({ ...token, endsAtMs: this.endOf(token.rights, wallMs) });
+  }
+
+  private endOf({ endsMs }: TokenRights, wallMs: number): ClusterMs {
+    return endsMs === 0 ? 0 : Math.max(1, this.clusterMs + endsMs - wallMs);
+  }
+
+  /** Returns the changes since the last call, for the event rights-changed. */
+  takeNews(): readonly RightsChange[] {
+    return this.news.splice(0);
+  }
+
+  /** The changes since the last call, as operations on logical keys, sealed with `flush`. */
+  takeChanges(flush: number): StoreOp[] {
+    const ops = [...this.dirty].map((name) => {
+      const key = logicalKey(name);
+      const body = this.bodyOf(name);
+      return { key, value: body === null ? null : seal(key, flush, body) };
+    });
+    this.dirty.clear();
+    return ops;
+  }
+
+  /** Loads one record. @throws StoreError damaged */
+  load(logical: Buffer, sealed: Buffer): void {
+    const { body } = unseal(logical, sealed);
+    const name = logical.toString('utf8', 1);
+    if (name === SETTINGS_KEY) this.on = decodeRecord(logical, body, SETTINGS).enabled;
+    else if (name.startsWith(REVOKED_PREFIX))
+      this.revoked.set(name.slice(REVOKED_PREFIX.length), decodeRecord(logical, body, REVOCATION));
+    else if (name.startsWith(ROLE_PREFIX))
+      this.roles.set(name.slice(ROLE_PREFIX.length), decodeRecord(logical, body, ROLE));
+    else if (name === LOGIN_KEYS) this.keys = decodeRecord(logical, body, KEYS).keys;
+    else this.keep(decodeRecord(logical, body, TOKEN));
+    this.hash.add(recordHash(logical, body));
+  }
+
+  /** To be called after the last record was loaded. */
+  loaded(): void {
+    this.revoked.loaded();
+    // Tokens may have been loaded before their roles.
+    for (const kept of this.byName.values()) kept.forgetAsker();
+  }
+
+  /** For a state with losses: where there are tokens, the record that turns rights on may be among them. */
+  turnOnIfUsed(): void {
+    if (this.byName.size > 0) this.turn(true);
+  }
+
+  private change(command: RightsCommand, call: RightsCall): CommandResult {
+    switch (command.type) {
+      case 'token-create':
+        return this.create({
+          ...this.newToken(command.name, command.token, command.rights, call),
+          more: ownMore(command.more),
+          password: command.password ?? null,
+        });
+      case 'token-rotate':
+        return this.rotate(command.name, command.token, call.wallMs);
+      case 'token-update':
+        return this.update(command, call.wallMs);
+      case 'token-password':
+        return this.edit(command.name, () => ({ password: command.password }));
+      case 'token-role':
+        return this.giveRole(command);
+      case 'token-revoke':
+        return this.revoke(command.name, call);
+      case 'auth-enable': {
+        // A second one would end the first admin's token. Only the owner of a machine wants that (by: '').
+        if (this.on && call.by !== '')
+          return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
+        const made = this.newToken(command.name, command.token, ADMIN, call);
+        const before = this.byName.get(command.name)?.token ?? made;
+        const { identity, certificatesFromMs, more, password: kept } = before;
+        return this.enable({ ...made, identity, certificatesFromMs, more, password: kept });
+      }
+      case 'auth-resume':
+        if (this.bestAdminBut('') === 'none')
+          return errorResult('KVD_CONDITION_FALSE', 'there is no token of an admin that does not end');
+        this.turn(true);
+        return DONE;
+      case 'auth-disable':
+        this.turn(false);
+        return DONE;
+      case 'role-create':
+      case 'role-delete':
+      case 'role-grant':
+        return this.changeRole(command);
+      case 'login-key':
+        // An admin's own key would let him in as anybody, also after his rights have ended.
+        if (this.on && call.by !== '') return errorResult('KVD_FORBIDDEN', 'only replicas sign logins');
+        if (command.key.length !== LOGIN_KEY_BYTES)
+          return errorResult('KVD_BAD_REQUEST', `a login key has ${LOGIN_KEY_BYTES} bytes`);
+        this.setKeys(Buffer.concat([this.keys, command.key]).subarray(-LOGIN_KEYS_MAX * LOGIN_KEY_BYTES));
+        return DONE;
+    }
+  }
+
+  private changeRole(command: CommandOf<'role-create' | 'role-delete' | 'role-grant'>): CommandResult {
+    const { role } = command;
+    if (command.type === 'role-delete' && role === ROOT_ROLE && this.on)
+      return errorResult('KVD_CONDITION_FALSE', `the role ${role} makes admins, so it cannot be deleted`);
+    const before = this.roles.bodyOf(role);
+    const result = this.roles.run(command);
+    if (result.type === 'error') return result;
+    this.rewrite(ROLE_PREFIX + role, before, this.roles.bodyOf(role));
+    // replace() moves a token to the end of the map, so the loop meets it once more, without the role.
+    for (const kept of this.byName.values()) {
+      if (!kept.token.more.roles.includes(role)) continue;
+      if (command.type === 'role-delete') this.replace(withRole(kept.token, role, false));
+      else kept.forgetAsker();
+    }
+    return result;
+  }
+
+  private giveRole({ name, role, given }: CommandOf<'token-role'>): CommandResult {
+    if (given && !isBuiltIn(role) && !this.roles.has(role)) return noRole(role);
+    const has = this.byName.get(name)?.token.more.roles.includes(role) ?? false;
+    if (!given && !has && this.byName.has(name))
+      return errorResult('KVD_NOT_FOUND', `${name} does not have the role ${role}`);
+    if (given && !has && (this.byName.get(name)?.token.more.roles.length ?? 0) >= TOKEN_ROLES_MAX)
+      return errorResult('KVD_OVERLOADED', `${name} has ${TOKEN_ROLES_MAX} roles`);
+    return this.edit(name, (token) => withRole(token, role, given));
+  }
+
+  /** Changes a token, but never the last admin into somebody else. */
+  private edit(name: string, change: (token: StoredToken) => Partial<StoredToken>): CommandResult {
+    const kept = this.byName.get(name);
+    if (kept === undefined) return unknown(name);
+    const token = { ...kept.token, ...change(kept.token) };
+    return this.whyNeeded(kept, token, ROLES_LEVEL) ?? this.put(token);
+  }
+
+  private newToken(name: string, id: TokenId, rights: TokenRights, call: RightsCall): StoredToken {
+    const { position, wallMs, level } = call;
+    const token = { ...FROM_BEFORE, name, id, rights, createdMs: wallMs };
+    if (level < IDENTITY_LEVEL) return token;
+    return {
+      ...token,
+      identity: position,
+      endsAtMs: this.endOf(rights, wallMs),
+      certificatesFromMs: this.revoked.get(name)?.wallMs ?? 0,
+    };
+  }
+
+  private create(token: StoredToken): CommandResult {
+    if (this.byName.has(token.name))
+      return errorResult(
+        'KVD_CONDITION_FALSE',
+        `there is a token ${token.name}; rotate it, or revoke it first`,
+      );
+    if (this.byName.size >= TOKENS_MAX)
+      return errorResult('KVD_OVERLOADED', `there are ${TOKENS_MAX} tokens`);
+    const missing = this.missingRole(token.more);
+    if (missing !== undefined) return noRole(missing);
+    return this.put(token);
+  }
+
+  private rotate(name: string, id: TokenId, wallMs: number): CommandResult {
+    const kept = this.byName.get(name);
+    return kept === undefined ? unknown(name) : this.put({ ...kept.token, id, createdMs: wallMs });
+  }
+
+  private missingRole({ roles }: MoreRights): string | undefined {
+    return roles.find((role) => !isBuiltIn(role) && !this.roles.has(role));
+  }
+
+  /** Gives the token other rights. Its secret and what it owns stay. */
+  private update({ name, rights: update, more }: CommandOf<'token-update'>, wallMs: number): CommandResult {
+    const missing = this.missingRole(more ?? NO_MORE);
+    if (missing !== undefined) return noRole(missing);
+    return this.edit(name, (before) => {
+      const { endsMs, rate } = update;
+      const rights = {
+        ...update,
+        endsMs: endsMs ?? before.rights.endsMs,
+        rate: rate ?? before.rights.rate,
+      };
+      const endsAtMs = endsMs === null ? before.endsAtMs : this.endOf(rights, wallMs);
+      return { rights, endsAtMs, more: ownMore(more) };
+    });
+  }
+
+  private revoke(name: string, { position, wallMs, level }: RightsCall): CommandResult {
+    const kept = this.byName.get(name);
+    if (kept === undefined) return unknown(name);
+    const refusal = this.whyNeeded(kept, null, level);
+    if (refusal !== null) return refusal;
+    this.remove(kept);
+    if (level >= IDENTITY_LEVEL) this.remember(name, { position, wallMs });
+    return DONE;
+  }
+
+  /**
+   * Refuses to make the last admin into somebody else; `after` null: to remove it. One that has only a certificate
+   * does not replace one with a secret or a password: it may be that nobody has the certificate. Members of lower levels
+   * do not look at that.
+   */
+  private whyNeeded({ token }: Kept, after: StoredToken | null, level: number): CommandResult | null {
+    if (!this.on) return null;
+    const left = better(this.bestAdminBut(token.name), after === null ? 'none' : adminKindOf(after));
+    const isReplaced = level < ROLES_LEVEL ? left !== 'none' : better(left, adminKindOf(token)) === left;
+    if (isReplaced || adminKindOf(token) === 'none') return null;
+    return errorResult(
+      'KVD_CONDITION_FALSE',
+      left === 'none'
+        ? `${token.name} is the last token of an admin that does not end; without it nobody could change rights`
+        : `${token.name} is the last admin with a secret or a password; kvctl token rotate gives another one a secret`,
+    );
+  }
+
+  private remember(name: string, revocation: Revocation): void {
+    this.forget(name);
+    this.revoked.set(name, revocation);
+    this.hash.add(hashOfRevoked(name, revocation));
+    this.dirty.add(REVOKED_PREFIX + name);
+    const { surplus } = this.revoked;
+    if (surplus !== undefined) this.forget(surplus);
+  }
+
+  private forget(name: string): void {
+    const revoked = this.revoked.get(name);
+    if (revoked === undefined) return;
+    this.revoked.delete(name);
+    this.hash.subtract(hashOfRevoked(name, revoked));
+    this.dirty.add(REVOKED_PREFIX + name);
+  }
+
+  private enable(token: StoredToken): CommandResult {
+    const result = this.put(token);
+    if (result.type !== 'error') this.turn(true);
+    return result;
+  }
+
+  private put(token: StoredToken): CommandResult {
+    const ids = idsOf(token);
+    const isTaken = ids.some((id) => (this.byId.get(id)?.token.name ?? token.name) !== token.name);
+    if (ids.includes(OWN_TOKEN) || isTaken)
+      return errorResult('KVD_BAD_REQUEST', 'this secret is in use: a token needs a new random one');
+    this.replace(token);
+    return DONE;
+  }
+
+  private replace(token: StoredToken): void {
+    const before = this.byName.get(token.name);
+    if (before !== undefined) this.remove(before);
+    this.keep(token);
+    this.hash.add(hashOf(token));
+    this.touch(token.name);
+  }
+
+  private setKeys(keys: Uint8Array): void {
+    const before = this.bodyOf(LOGIN_KEYS);
+    this.keys = keys;
+    this.rewrite(LOGIN_KEYS, before, this.bodyOf(LOGIN_KEYS));
+  }
+
+  private rewrite(name: string, before: Uint8Array | null, after: Uint8Array | null): void {
+    const key = logicalKey(name);
+    if (before !== null) this.hash.subtract(recordHash(key, before));
+    if (after !== null) this.hash.add(recordHash(key, after));
+    this.touch(name);
+  }
+
+  private keep(token: StoredToken): void {
+    const kept = new Kept(token, this.roles);
+    this.byName.set(token.name, kept);
+    for (const id of idsOf(token)) this.byId.set(id, kept);
+  }
+
+  private remove({ token }: Kept): void {
+    this.hash.subtract(hashOf(token));
+    this.byName.delete(token.name);
+    for (const id of idsOf(token)) this.byId.delete(id);
+    this.touch(token.name);
+  }
+
+  private turn(on: boolean): void {
+    if (this.on === on) return;
+    this.on = on;
+    this.rewrite(SETTINGS_KEY, on ? null : ON, on ? ON : null);
+    // While rights were off, everybody could add one.
+    if (on) this.setKeys(NO_KEYS);
+  }
+
+  private touch(name: string): void {
+    this.dirty.add(name);
+    this.version += 1;
+  }
+
+  /** The body of a record; null: there is none. */
+  private bodyOf(name: string): Uint8Array | null {
+    if (name === SETTINGS_KEY) return this.on ? ON : null;
+    if (name.startsWith(REVOKED_PREFIX)) {
+      const revoked = this.revoked.get(name.slice(REVOKED_PREFIX.length));
+      return revoked === undefined ? null : encodeAs(REVOCATION, revoked);
+    }
+    if (name.startsWith(ROLE_PREFIX)) return this.roles.bodyOf(name.slice(ROLE_PREFIX.length));
+    if (name === LOGIN_KEYS) return this.keys.length === 0 ? null : encodeAs(KEYS, { keys: this.keys });
+    const kept = this.byName.get(name);
+    return kept === undefined ? null : encodeAs(TOKEN, kept.token);
+  }
+
+  private bestAdminBut(name: string): AdminKind {
+    const others = [...this.byName.values()].filter(({ token }) => token.name !== name);
+    return others.map(({ token }) => adminKindOf(token)).reduce(better, 'none');
+  }
+}
+
+/**
+ * The ids under which the token is found: those of its secret, of its logins, and of a certificate of its
+ * name, with and without its date.
+ */
+function idsOf({ name, id, password: kept }: StoredToken): readonly TokenId[] {
+  const logins = kept === null ? [] : [kept.login];
+  return [id, ...logins, certificateIdOf(name), sentIdOf(datedCertificateIdOf(name, 0), IDENTITY_LEVEL)];
+}
+
+/**
+ * Copies the rights, so that the state can keep them: those of a command are views on the bytes of a whole
+ * batch.
+ */
+function ownMore({ ranges, roles }: MoreRights = NO_MORE): MoreRights {
+  return {
+    ranges: ranges.map(({ access, from, to }) => ({
+      access,
+      from: Uint8Array.from(from),
+      to: Uint8Array.from(to),
+    })),
+    roles: [...new Set(roles)].toSorted(),
+  };
+}
+
+function withRole(token: StoredToken, role: string, given: boolean): StoredToken {
+  const others = token.more.roles.filter((each) => each !== role);
+  return { ...token, more: { ...token.more, roles: given ? [...others, role].toSorted() : others } };
+}
+
+function isAdmin({ rights, more }: StoredToken): boolean {
+  return rights.admin || more.roles.includes(ROOT_ROLE);
+}
+
+function hashOf(token: StoredToken): Hash64 {
+  return recordHash(logicalKey(token.name), encodeAs(TOKEN, token));
+}
+
+function hashOfRevoked(name: string, revocation: Revocation): Hash64 {
+  return recordHash(logicalKey(REVOKED_PREFIX + name), encodeAs(REVOCATION, revocation));
+}
+
+/** How an admin without an end gets in. The later, the better. */
+const ADMIN_KINDS = ['none', 'by certificate', 'by secret or password'] as const;
+type AdminKind = (typeof ADMIN_KINDS)[number];
+
+function adminKindOf(token: StoredToken): AdminKind {
+  if (!isAdmin(token) || token.rights.endsMs !== 0) return 'none';
+  return hasSecret(token) || token.password !== null ? 'by secret or password' : 'by certificate';
+}
+
+function better(a: AdminKind, b: AdminKind): AdminKind {
+  return ADMIN_KINDS.indexOf(a) >= ADMIN_KINDS.indexOf(b) ? a : b;
+}
+
+function unknown(name: string): CommandResult {
+  return errorResult('KVD_NOT_FOUND', `there is no token ${name}`);
+}
+
+function noRole(role: string): CommandResult {
+  return errorResult('KVD_NOT_FOUND', `there is no role ${role}`);
+}
+
+function logicalKey(name: string): Buffer {
+  return Buffer.concat([Buffer.of(KIND_RIGHTS), Buffer.from(name, 'utf8')]);
+}

@@ -1,0 +1,362 @@
+/** Works out what a transaction does, all or nothing. Changes nothing itself. */
+import {
+  type CommandResult,
+  type Compare,
+  type CompareNumber,
+  type Comparison,
+  JOBS_LEVEL,
+  LEASE_KEYS_MAX,
+  type LeaseId,
+  journalDigits,
+  jobOrder,
+  jobPlace,
+  journalPrefix,
+  parseInt64,
+  partBytesHint,
+  queuePrefix,
+  type RangeCompare,
+  type TxnCommand,
+  type TxnOperation,
+  type TxnOperationResult,
+} from '@kvd/protocol';
+import { asBuffer, keyBytes, keyText } from '../../bytes/bytes.js';
+import { entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
+import { errorResult, type RangeRead } from './batches.js';
+import type { NewNumbers } from './journals.js';
+import type { Change, KeySpace } from './key-space.js';
+import type { QueueIndex } from '../queues/queue-index.js';
+import { asText, prefixOf, type QueueTable } from '../queues/queue-table.js';
+import { freeOrder } from '../queues/free-order.js';
+import { changesOfMove, jobFields, triesIn } from '../queues/job-changes.js';
+import { Victims } from './victims.js';
+
+export interface TxnDone {
+  readonly succeeded: boolean;
+  readonly changes: readonly (Change | Victims)[];
+  readonly results: readonly TxnOperationResult[];
+}
+
+type Failure = Extract<CommandResult, { type: 'error' }>;
+type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
+
+const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a key at most once');
+
+/** Returns the keys in a range, or why they cannot be deleted or compared. */
+export type LiveIn = (range: RangeRead) => Victims | Failure;
+
+export function isFailure(done: TxnDone | Victims | Failure): done is Failure {
+  return 'type' in done;
+}
+
+/** What a transaction has to know besides the keys. */
+export interface TxnCall {
+  readonly liveIn: LiveIn;
+  /** For the entries of journals and the jobs of queues. */
+  readonly numbers: NewNumbers;
+  readonly queues: QueueTable;
+  /** The level of the slot. */
+  readonly level: number;
+  /** Limits the results together. Nothing is read beyond it. */
+  readonly bytesMax: number;
+  /** The place of the command in the log. */
+  readonly position: number;
+  /** The time at which the command was proposed. */
+  readonly wallMs: number;
+}
+
+export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): TxnDone | Failure {
+  const { liveIn } = call;
+  let succeeded = command.compares.every((compare) => holds(space, compare));
+  for (const compare of command.ranges ?? []) {
+    // Every range is looked at, even if a condition has failed already: whether a range is too large must not
+    // depend on other conditions.
+    const live = liveIn(compare);
+    if (isFailure(live)) return live;
+    succeeded &&= holdsInRange(space, compare, live);
+  }
+  const operations = succeeded ? command.success : command.failure;
+  const deletions = operations.filter(({ type }) => type === 'delete-range').length;
+  const branch = new Branch(space, call, deletions);
+  for (const operation of operations) {
+    const failure = branch.run(operation) ?? branch.refuseLarge();
+    if (failure !== null) return failure;
+  }
+  return { succeeded, changes: [...branch.changes.values()], results: branch.results };
+}
+
+class Branch {
+  /** By key, in order. Keys that are deleted together are stored under the first of them. */
+  readonly changes = new Map<string, Change | Victims>();
+  readonly results: TxnOperationResult[] = [];
+  private readonly deleted: Victims[] = [];
+  private readonly attached = new Map<LeaseId, number>();
+  private bytes = 0;
+  /** How many ids of jobs were made. */
+  private ids = 0;
+
+  constructor(
+    private readonly space: KeySpace,
+    private readonly call: TxnCall,
+    /** Number of its range deletions. */
+    private readonly deletions: number,
+  ) {}
+
+  /** To be called after each operation. */
+  refuseLarge(): Failure | null {
+    this.bytes += partBytesHint(this.results.at(-1) as TxnOperationResult);
+    const { bytesMax } = this.call;
+    if (this.bytes <= bytesMax) return null;
+    const message = `the results of this transaction take more than ${bytesMax} bytes; nothing was changed`;
+    return errorResult('KVD_TOO_LARGE', message);
+  }
+
+  run(operation: TxnOperation): Failure | null {
+    switch (operation.type) {
+      case 'get': {
+        const record = this.recordOf(keyText(operation.key));
+        // A copy of the key: a stored result must not keep the memory of the whole batch.
+        const entry = record === null ? null : entryOf(keyBytes(keyText(operation.key)), record);
+        this.results.push({ type: 'entry', entry });
+        return null;
+      }
+      case 'put':
+        this.results.push({ type: 'put' });
+        return this.put(operation);
+      case 'append':
+        return this.append(operation);
+      case 'enqueue':
+        return this.enqueue(operation);
+      case 'move-job':
+        return this.moveJob(operation);
+      case 'add':
+        return this.add(operation.key, operation.delta);
+      case 'delete': {
+        const key = keyText(operation.key);
+        const before = this.space.before(key);
+        this.results.push({ type: 'deleted', deleted: before === null ? 0 : 1 });
+        return before === null && !this.changes.has(key) ? null : this.change(key, before, null);
+      }
+      case 'delete-range': {
+        const live = this.call.liveIn(operation);
+        if (isFailure(live)) return live;
+        for (const change of this.space.changesOf(live, this.deletions)) {
+          if (change instanceof Victims) this.deleted.push(change);
+          this.changes.set(change instanceof Victims ? (change.keys[0] as string) : change.key, change);
+        }
+        this.results.push({ type: 'deleted', deleted: live.length });
+        return null;
+      }
+    }
+  }
+
+  private recordOf(key: string): KvRecord | null {
+    const change = this.changes.get(key);
+    if (change !== undefined) return change instanceof Victims ? null : change.after;
+    return this.deleted.some((victims) => victims.indexOf(key) >= 0) ? null : this.space.lookup(key);
+  }
+
+  /** The decoder refuses branches that name a key twice, but the state has made some of these keys. */
+  private change(key: string, before: KvRecord | null, after: KvRecord | null): Failure | null {
+    if (this.changes.has(key)) return CHANGED_TWICE;
+    this.changes.set(key, { key, before, after });
+    return null;
+  }
+
+  private put(operation: OperationOf<'put'>): Failure | null {
+    const key = keyText(operation.key);
+    const refusal = operation.lease === 0 ? null : this.attach(operation.lease, key);
+    if (refusal !== null) return refusal;
+    const before = this.space.before(key);
+    const lease = operation.keepLease && before !== null ? leaseOf(before) : operation.lease;
+    return this.change(key, before, this.space.recordOfPut(operation.key, operation.value, before, lease));
+  }
+
+  private append({ journal, value }: OperationOf<'append'>): Failure | null {
+    const prefix = journalPrefix(journal);
+    const index = this.nextNumber(prefix, journalDigits);
+    if (typeof index !== 'number') return index;
+    this.results.push({ type: 'appended', index });
+    return this.write(prefix + journalDigits(index), value);
+  }
+
+  private enqueue(operation: OperationOf<'enqueue'>): Failure | null {
+    const { queue, data, id, delayMs, terms } = operation;
+    const prefix = queuePrefix(queue);
+    const jobs = `${prefix}job/`;
+    const name = id === '' ? this.freeId(jobs) : id;
+    const job = keyText(Buffer.from(jobs + name));
+    const { wallMs, level, queues } = this.call;
+    const known = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
+    const isOver = known?.doneHead(asText(name))?.isTaken === false;
+    const added = isOver || this.recordOf(job) === null;
+    this.results.push({ type: 'enqueued', id: name, added });
+    if (!added) return null;
+    const rest = `,${jobFields(operation, level < JOBS_LEVEL ? null : wallMs)}}`;
+    const record = Buffer.concat([Buffer.from('{"data":'), data, Buffer.from(rest)]);
+    const laterMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
+    const startMs = terms?.startMs ?? 0;
+    const dueMs = Math.max(laterMs, startMs > wallMs ? startMs : 0);
+    const placeOf = (each: number): string => jobPlace(jobOrder(each, terms?.priority), dueMs);
+    const number = this.nextNumber(prefix, placeOf);
+    if (typeof number !== 'number') return number;
+    // The branch may have ended a job with the same id. Together that is one change of its key.
+    this.changes.delete(job);
+    const failure =
+      this.write(jobs + name, record) ?? this.write(prefix + placeOf(number), Buffer.from(name));
+    return failure ?? (isOver ? this.clear(known as QueueIndex, asText(name)) : null);
+  }
+
+  /** Deletes what is kept for a job that is over, whose id another one gets. */
+  private clear(queue: QueueIndex, id: string): Failure | null {
+    for (const key of queue.keysOf(id)) {
+      const failure = this.changeTo(`${prefixOf(queue.name)}${key}`, null);
+      if (failure !== null) return failure;
+    }
+    return null;
+  }
+
+  private moveJob(operation: OperationOf<'move-job'>): Failure | null {
+    const { queue: name, id, to, claim } = operation;
+    const queue = this.call.queues.get(asText(name));
+    const place = queue?.placeOf(asText(id));
+    const isHeld = place?.state === 'running' && (claim === 0 || claim === queue?.claimOf(asText(id)));
+    const mayBegin =
+      to === 'waiting' && claim === 0 && (place?.state === 'failed' || place?.state === 'delayed');
+    const moved = isHeld || mayBegin;
+    this.results.push({ type: 'job-moved', moved });
+    if (!moved || queue === undefined || place === undefined) return null;
+    const { wallMs, numbers } = this.call;
+    const order = freeOrder(queue, place.order, numbers);
+    if (typeof order !== 'string') return order;
+    for (const [key, value] of changesOfMove(operation, { ...place, order, wallMs })) {
+      const text = `${prefixOf(queue.name)}${key}`;
+      const failure = this.changeTo(text, value === 'tried' ? this.triedOnceMore(text) : value);
+      if (failure !== null) return failure;
+    }
+    return null;
+  }
+
+  private triedOnceMore(key: string): Uint8Array {
+    const record = this.recordOf(key);
+    return Buffer.from(String(triesIn(record === null ? null : valueOf(record)) + 1));
+  }
+
+  /** Puts or deletes a key that the state has made. */
+  private changeTo(key: string, value: Uint8Array | null): Failure | null {
+    const before = this.space.before(key);
+    if (value === null) return before === null ? null : this.change(key, before, null);
+    return this.change(key, before, this.space.recordOfPut(keyBytes(key), value, before));
+  }
+
+  /** The next number under a prefix. `placeOf` returns the end of the key for a number. */
+  private nextNumber(prefix: string, placeOf: (number: number) => string): number | Failure {
+    const isFree = (number: number): boolean =>
+      this.space.lend(keyText(Buffer.from(prefix + placeOf(number)))) === null;
+    return this.call.numbers.next(prefix, isFree);
+  }
+
+  /**
+   * An id that no job has, and that nobody chooses, as he may choose the number of a row of his database: the time and
+   * the place of the command in the log, and for further jobs of the command a number behind it.
+   */
+  private freeId(jobs: string): string {
+    const { level, position, wallMs } = this.call;
+    const first = level < JOBS_LEVEL ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
+    for (;;) {
+      this.ids += 1;
+      const id = this.ids === 1 ? first : `${first}.${this.ids}`;
+      if (this.recordOf(keyText(Buffer.from(jobs + id))) === null) return id;
+    }
+  }
+
+  /** Writes a key that the state has made. */
+  private write(name: string, value: Uint8Array): Failure | null {
+    return this.changeTo(keyText(Buffer.from(name)), value);
+  }
+
+  private attach(lease: LeaseId, key: string): Failure | null {
+    const state = this.space.leases.get(lease);
+    if (state === undefined) return noLease(lease);
+    if (state.keys.has(key)) return null;
+    const attached = (this.attached.get(lease) ?? 0) + 1;
+    this.attached.set(lease, attached);
+    if (state.keys.size + attached <= LEASE_KEYS_MAX) return null;
+    return errorResult('KVD_TOO_LARGE', `a lease has at most ${LEASE_KEYS_MAX} keys`);
+  }
+
+  private add(bytes: Uint8Array, delta: bigint): Failure | null {
+    const key = keyText(bytes);
+    const before = this.space.lookup(key);
+    const present = before === null ? 0n : parseInt64(valueOf(before).toString('latin1'));
+    if (present === null)
+      return errorResult('KVD_NOT_AN_INTEGER', 'the value is not a decimal integer of 64 bits');
+    const sum = parseInt64((present + delta).toString());
+    if (sum === null) return errorResult('KVD_NOT_AN_INTEGER', `${present} + ${delta} has more than 64 bits`);
+    const value = Buffer.from(sum.toString(), 'latin1');
+    const lease = before === null ? 0 : leaseOf(before);
+    this.results.push({ type: 'added', value: sum });
+    return this.change(key, before, this.space.recordOfPut(bytes, value, before, lease));
+  }
+}
+
+export function noLease(lease: LeaseId): Failure {
+  return errorResult('KVD_LEASE_NOT_FOUND', `lease ${lease} has expired, was revoked or never was`);
+}
+
+function holds(space: KeySpace, compare: Compare): boolean {
+  const record = space.lookup(keyText(compare.key));
+  switch (compare.target) {
+    case 'exists':
+      return (record !== null) === compare.exists;
+    case 'value': {
+      if (record === null) return compare.comparison === '!=';
+      return compares(Buffer.compare(valueOf(record), asBuffer(compare.value)), compare.comparison);
+    }
+    default: {
+      const number = record === null ? 0 : numberIn(record, compare.target);
+      return compares(number - compare.number, compare.comparison);
+    }
+  }
+}
+
+/** `live`: the keys of the range. */
+function holdsInRange(space: KeySpace, compare: RangeCompare, live: Victims): boolean {
+  if (compare.target === 'value')
+    return live.keys.every((key) => holds(space, { ...compare, key: keyBytes(key) }));
+  const { target, comparison, number } = compare;
+  if (target === 'count') return compares(live.length - number, comparison);
+  return live.keys.every((key, i) => {
+    const record = live.recordAt(i) ?? space.lookup(key);
+    return record !== null && compares(numberIn(record, target) - number, comparison);
+  });
+}
+
+const NO_KEY = keyBytes('');
+
+function numberIn(record: KvRecord, target: CompareNumber): number {
+  const entry = entryOf(NO_KEY, record, true);
+  switch (target) {
+    case 'version':
+      return entry.version;
+    case 'create-revision':
+      return entry.createRevision;
+    case 'mod-revision':
+      return entry.modRevision;
+    case 'lease':
+      return entry.lease;
+  }
+}
+
+/** `order` is below 0, 0 or above 0 if the stored value is lower, equal or higher. */
+function compares(order: number, comparison: Comparison): boolean {
+  switch (comparison) {
+    case '=':
+      return order === 0;
+    case '!=':
+      return order !== 0;
+    case '<':
+      return order < 0;
+    case '>':
+      return order > 0;
+  }
+}

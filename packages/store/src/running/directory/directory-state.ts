@@ -1,0 +1,86 @@
+/** The state in a data directory: created, opened, or dropped if it cannot be used. */
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { damaged } from '../../errors.js';
+import type { LoadedLog } from '../log/log-loader.js';
+import { asPromise } from '../../as-promise.js';
+import { formatStateOps, freshState, type LoadedState, loadState } from '../state/state-loader.js';
+import type { DirectoryDisk } from './directory-disk.js';
+import { noteRepair } from './repairs.js';
+import { noteIn, openStore, unlessDamaged, writeAll } from './stores.js';
+
+/** Begins the text in `state-condemned` after the state was dropped: state/ is then incomplete. */
+const DROPPED = 'dropped: ';
+
+export interface StateParts {
+  readonly store: OrderedStore;
+  readonly loaded: LoadedState;
+}
+
+export async function createState(disk: DirectoryDisk): Promise<StateParts> {
+  // Values of an earlier state must not be taken for this one's.
+  disk.remove(['values']);
+  const store = await openStore(disk, 'state', true);
+  await writeAll(store, formatStateOps());
+  return { store, loaded: freshState() };
+}
+
+/**
+ * Opens the state. One that is missing, damaged or condemned is dropped; the log or another replica rebuilds
+ * it. `damage` is what the verification found. Notes a dropped state in `setAside`.
+ */
+export async function openState(
+  disk: DirectoryDisk,
+  setAside: string[],
+  damage: string | null,
+  log: LoadedLog,
+): Promise<StateParts> {
+  const condemned = noteIn(disk, 'state-condemned');
+  let reason = condemned ?? damage;
+  if (reason === null) {
+    const [late, parts] = await unlessDamaged(() => loadedState(disk));
+    if (parts !== null) return parts;
+    reason = late;
+  }
+  if (!condemned?.startsWith(DROPPED) && !canBeRebuilt(log)) {
+    const why = 'its log does not reach back to the beginning, and no other member keeps one';
+    const remedy = 'it was left as it is: kvctl recover plan shows what can still be read';
+    throw damaged(`the state is damaged (${reason}), ${why}; ${remedy}`);
+  }
+  await disk.mustAnswer();
+  // The dropped state is kept until the next one is dropped, in case all replicas were wrong about
+  // theirs. After a crash in here, state/ is incomplete and must not replace the one that was kept.
+  if (condemned?.startsWith(DROPPED)) {
+    disk.remove(['state', 'values']);
+  } else {
+    noteRepair(disk, 'state', reason);
+    disk.dropState();
+    disk.writeText('state-condemned', DROPPED + reason);
+  }
+  const created = await createState(disk);
+  disk.remove(['state-condemned']);
+  disk.sync();
+  const why = reason.startsWith(DROPPED) ? reason.slice(DROPPED.length) : reason;
+  setAside.push(`the state was dropped and is being rebuilt: ${why}`);
+  return created;
+}
+
+/** @throws StoreError damaged, or the disk's */
+async function loadedState(disk: DirectoryDisk): Promise<StateParts> {
+  const store = await openStore(disk, 'state', false);
+  try {
+    const loaded = await asPromise<LoadedState | null>((done) => loadState(store, done));
+    if (loaded === null) throw damaged('it could not be loaded');
+    return { store, loaded };
+  } catch (error) {
+    await asPromise<void>((done) => store.close(done));
+    throw error;
+  }
+}
+
+/** True if the log goes back to the beginning, or another member keeps a state. */
+function canBeRebuilt({ head, recovered }: LoadedLog): boolean {
+  const latest = recovered.configurations.at(-1)?.configuration;
+  if (head.cutThrough === 0 || latest === undefined) return true;
+  const { replicaId } = recovered.identity;
+  return latest.members.some((member) => member.replicaId !== replicaId && member.role !== 'witness');
+}

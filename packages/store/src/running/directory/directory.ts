@@ -1,0 +1,400 @@
+/**
+ * Opens a replica's data directory (ARCHITECTURE, "The log"). A new one is formatted, one of another replica
+ * is refused, a used one is verified. A damaged one is set aside: renamed, never deleted and never repaired.
+ * Only a state may be dropped, because its log or another replica can rebuild it.
+ *
+ * The files in it are described at `Part` (directory-disk.ts).
+ */
+import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
+import { foundingMembers, LEVEL, namesMembers } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import type { CompactableStore } from '../../database/ordered-store.js';
+import { DirectoryError, damaged, StoreError } from '../../errors.js';
+import { formatLogOps, freshLog, type LoadedLog, loadLog } from '../log/log-loader.js';
+import { OrderedLogStore } from '../log/log-store.js';
+import { formatSide } from '../log/side-file.js';
+import { asPromise } from '../../as-promise.js';
+import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../state/kv-state-options.js';
+import { KvState } from '../state/kv-state.js';
+import type { Patience } from '../verify/reader-process.js';
+import { WitnessState } from '../state/witness-state.js';
+import type { DirectoryDisk, StorePart } from './directory-disk.js';
+import { createState, openState, type StateParts } from './directory-state.js';
+import {
+  type DirectoryIdentity,
+  decodeIdentity,
+  encodeIdentity,
+  FORMAT_OF_LEVEL_0,
+  FORMAT_VERSION,
+} from './identity-file.js';
+import { noteRepair, type Repair, repairsIn } from './repairs.js';
+import { noteIn, openStore, unlessDamaged, withRoom, writeAll } from './stores.js';
+
+export interface DirectoryRequest {
+  readonly replicaId: ReplicaId;
+  /**
+   * The founding members as `ID=HOST:PORT,…`, needed to format a directory. Empty: a new directory joins a cluster
+   * that others founded. A used one keeps its own list; a list that is given has to name its founders, or the
+   * members that it knows.
+   */
+  readonly founding: string | null;
+  readonly state?: KvStateOptions;
+  /** True for a witness, which never keeps a state. Default: as in the directory, else false. */
+  readonly witness?: boolean;
+  /** Is room kept for a full disk? Default: true. */
+  readonly reserve?: boolean;
+  /** How to wait for a disk that does not answer. */
+  readonly patience?: Patience;
+}
+
+export interface OpenedDirectory {
+  readonly log: OrderedLogStore;
+  readonly state: KvState | WitnessState;
+  readonly identity: Identity;
+  /** Empty if it is not known yet. */
+  readonly clusterId: ClusterId;
+  readonly foundingList: string;
+  /** False for good once a directory was set aside: the replica then takes no part in a founding. */
+  readonly mayFound: boolean;
+  /** True if the directory was formatted now. */
+  readonly isNew: boolean;
+  /** For people: what was set aside or dropped at this start, and why. */
+  readonly setAside: readonly string[];
+  /** What was set aside or dropped at this start and at earlier ones, the latest last. */
+  readonly repairs: readonly Repair[];
+  /** Writes the cluster's id, synced. @throws DirectoryError foreign: the directory has another one */
+  setClusterId(clusterId: ClusterId): void;
+  /** Makes the next start drop the state, because a scrub failed or a majority contradicts it. Synced. */
+  condemnState(reason: string): void;
+  /** Makes the next start set everything aside, because the log forgot a promise (S5). Synced. */
+  condemnLog(reason: string): void;
+  /** Makes the next start set everything aside and join another cluster. Synced. */
+  leaveCluster(reason: string): void;
+  /** Notes that the replica was removed. From now on the directory is refused with `message`. Synced. */
+  noteRemoved(message: string): void;
+  /** Takes the room of the reserve file (true), or gives it back (false). Throws if there is no room. */
+  setReserve(held: boolean): void;
+  /** False while the disk is so full that the reserve was given back. */
+  hasReserve(): boolean;
+  close(): Promise<void>;
+}
+
+/**
+ * The parts that are set aside. `identity.json` is only copied, because it says whose directory this is until
+ * a new one replaces it.
+ */
+const DAMAGEABLE = ['log', 'state', 'values', 'acknowledged', 'state-condemned', 'log-condemned'] as const;
+const NO_CLUSTER = '';
+
+/**
+ * @throws DirectoryError the directory cannot be used; nothing in it was changed
+ * @throws StoreError the disk failed
+ */
+export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest): Promise<OpenedDirectory> {
+  const { founding, witness } = request;
+  const start: Start = {
+    disk,
+    request,
+    founding,
+    witness,
+    clusterId: NO_CLUSTER,
+    mayFound: true,
+    setAside: [],
+  };
+  const present = await takeStock(start);
+  if (present === null) return format(start);
+  const parts: readonly StorePart[] = isWitness(start) ? ['log'] : ['log', 'state'];
+  const { logDamage, stateDamage } = await withRoom(disk, () => disk.verify(parts));
+  if (logDamage === null) return open(start, present, stateDamage);
+  await moveAside(start, 'log-damaged', logDamage);
+  return format(start);
+}
+
+/** What is known during one opening. */
+interface Start {
+  readonly disk: DirectoryDisk;
+  readonly request: DirectoryRequest;
+  /** The founding list in the directory, else the one that was requested. */
+  founding: string | null;
+  witness: boolean | undefined;
+  clusterId: ClusterId;
+  /** False as soon as something shows that the directory was used before. */
+  mayFound: boolean;
+  readonly setAside: string[];
+}
+
+function isWitness({ witness }: Start): boolean {
+  return witness ?? false;
+}
+
+/** The identity of a directory that can be opened; null if it has to be formatted. */
+async function takeStock(start: Start): Promise<DirectoryIdentity | null> {
+  const { disk } = start;
+  if (disk.exists('formatting')) {
+    // The replica sent no promise before the formatting ended, so nothing is lost. If another process is
+    // formatting, it holds the lock.
+    await refuseIfLocked(disk);
+    disk.remove(['log', 'state', 'values', 'acknowledged']);
+    takeOver(start);
+    return null;
+  }
+  const used = (['log', 'state', 'values', 'acknowledged'] as const).some((part) => disk.exists(part));
+  const hasIdentity = disk.exists('identity.json');
+  if (!hasIdentity && !disk.exists('acknowledged')) refuseStrangers(disk);
+  if (!hasIdentity && !used) return null;
+  let reason = 'the identity file is missing';
+  try {
+    const text = disk.readText('identity.json');
+    if (text !== null) {
+      const identity = decodeIdentity(text);
+      adopt(start, identity);
+      const condemned = noteIn(disk, 'log-condemned');
+      if (disk.exists('log') && condemned === null) return identity;
+      reason = condemned ?? 'log/ is missing';
+    }
+  } catch (error) {
+    if (!(error instanceof StoreError)) throw error;
+    reason = error.message;
+  }
+  refuseIfRemoved(disk);
+  await refuseIfLocked(disk);
+  await moveAside(start, 'log-lost', reason);
+  return null;
+}
+
+/** Refuses folders that no replica made, if nothing shows that a replica was ever here. */
+function refuseStrangers(disk: DirectoryDisk): void {
+  if (disk.exists('set-aside') || disk.exists('removed')) return;
+  const strangers = disk.strangers();
+  if (strangers.length === 0) return;
+  const [first, second, ...more] = strangers;
+  const named = [first, second].filter(Boolean).join(', ') + (more.length > 0 ? ' and more' : '');
+  const message = `${disk.name} is not a replica's directory, it has other folders: ${named}; give an empty or a new one`;
+  throw new DirectoryError('foreign', message);
+}
+
+/** After an interrupted formatting: uses the identity file, which is the old one or already the new one. */
+function takeOver(start: Start): void {
+  try {
+    const text = start.disk.readText('identity.json');
+    if (text !== null) adopt(start, decodeIdentity(text));
+  } catch (error) {
+    if (!(error instanceof StoreError)) throw error;
+  }
+}
+
+/** Takes from the identity file what the request leaves open. @throws DirectoryError foreign, and others */
+function adopt(start: Start, identity: DirectoryIdentity): void {
+  checkOwner(start.disk, start.request, identity);
+  start.witness ??= identity.witness;
+  checkKind(start, identity);
+  refuseIfRemoved(start.disk);
+  start.founding = identity.founding;
+  start.clusterId = identity.clusterId;
+  start.mayFound &&= identity.mayFound;
+}
+
+async function moveAside(start: Start, label: string, reason: string): Promise<void> {
+  await start.disk.mustAnswer();
+  noteRepair(start.disk, 'log', reason);
+  const place = start.disk.setAside(DAMAGEABLE, label, reason);
+  start.setAside.push(`${reason}; what there was is kept in ${place}`);
+}
+
+async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
+  if (disk.exists('log')) await withRoom(disk, () => disk.verify(['log']));
+}
+
+/** A removed replica must not come back, not even with a directory that was formatted again. */
+function refuseIfRemoved(disk: DirectoryDisk): void {
+  const message = noteIn(disk, 'removed');
+  if (message !== null) throw new DirectoryError('removed', message);
+}
+
+/** A directory of another replica or format is refused, not set aside. */
+function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: DirectoryIdentity): void {
+  if (identity.format < FORMAT_OF_LEVEL_0) {
+    const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
+    const remedy =
+      'start release 0.1.0 (8ece245) on it once to convert formats 2 to 5, or give an empty directory';
+    throw new DirectoryError('older-format', `${what}: ${remedy}`);
+  }
+  if (identity.format > FORMAT_VERSION) {
+    const known = `formats ${FORMAT_OF_LEVEL_0} to ${FORMAT_VERSION}`;
+    const message = `${disk.name} has format ${identity.format}, this program knows ${known}`;
+    throw new DirectoryError('newer-format', message);
+  }
+  if (identity.level > LEVEL) {
+    const message = `${disk.name} belongs to a cluster of level ${identity.level}, this program knows level ${LEVEL}`;
+    throw new DirectoryError('newer-format', message);
+  }
+  if (identity.replicaId !== request.replicaId) {
+    const message = `${disk.name} belongs to replica ${identity.replicaId}, this is replica ${request.replicaId}`;
+    throw new DirectoryError('foreign', message);
+  }
+}
+
+/** @throws DirectoryError the list that was given names neither the founders nor the members that are known */
+function checkFounding({ disk, request }: Start, { founding }: DirectoryIdentity, log?: LoadedLog): void {
+  if (!request.founding) return;
+  const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
+  const given = foundingMembers(request.founding);
+  if (given === foundingMembers(founding) || namesMembers(given, members)) return;
+  const written =
+    founding === ''
+      ? `${disk.name} joined a cluster that others founded`
+      : `${disk.name} belongs to a cluster founded by '${founding}'`;
+  const now = members.map(({ replicaId }) => replicaId).join(', ');
+  const known = now === '' ? '' : `, and the members that it knows are ${now}`;
+  const message = `${written}, but the founding members given are '${request.founding}'${known}`;
+  throw new DirectoryError('founding-differs', message);
+}
+
+/**
+ * A witness and other replicas cannot take over each other's directory. A witness's log cannot rebuild a
+ * state, and a witness would not keep an existing state up to date.
+ */
+function checkKind(start: Start, identity: DirectoryIdentity): void {
+  const { witness } = identity;
+  if (witness === isWitness(start)) return;
+  checkFounding(start, identity);
+  const { name } = start.disk;
+  const message = witness
+    ? `${name} belongs to a witness, which keeps no state; this replica is not a witness`
+    : `${name} keeps a state, but this replica is a witness`;
+  throw new DirectoryError('foreign', message);
+}
+
+/**
+ * Formats the directory. `formatting` exists from before the first part until after `identity.json`, so an
+ * interrupted formatting is noticed and starts over.
+ */
+async function format(start: Start): Promise<OpenedDirectory> {
+  const { disk, founding, clusterId } = start;
+  if (founding === null) {
+    throw new DirectoryError('founding-missing', `${disk.name} is new: the founding members must be given`);
+  }
+  const mayFound = start.mayFound && founding !== '' && !disk.exists('set-aside');
+  const { replicaId } = start.request;
+  const incarnation = disk.newIncarnation();
+  const witness = isWitness(start);
+  const format = FORMAT_OF_LEVEL_0;
+  const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
+  disk.writeText('formatting', '');
+  // Removed, because the notes were about the old log and state.
+  disk.remove(['state-condemned', 'log-condemned']);
+  const logStore = await openStore(disk, 'log', true);
+  const loaded = freshLog({ replicaId, incarnation });
+  await writeAll(logStore, formatLogOps(loaded.recovered.identity));
+  const state = witness ? null : await createState(disk);
+  disk.createSide(formatSide(loaded.recovered.marker));
+  if (start.request.reserve !== false) disk.setReserve(true);
+  disk.writeText('identity.json', encodeIdentity(identity));
+  disk.remove(['formatting']);
+  disk.sync();
+  return assemble(start, identity, { logStore, loaded, state }, true);
+}
+
+async function open(
+  start: Start,
+  identity: DirectoryIdentity,
+  stateDamage: string | null,
+): Promise<OpenedDirectory> {
+  const logStore = await openStore(start.disk, 'log', false);
+  try {
+    return await openVerified(start, identity, stateDamage, logStore);
+  } catch (error) {
+    await asPromise<void>((done) => logStore.close(done));
+    throw error;
+  }
+}
+
+async function openVerified(
+  start: Start,
+  identity: DirectoryIdentity,
+  stateDamage: string | null,
+  logStore: CompactableStore,
+): Promise<OpenedDirectory> {
+  const [damage, loaded] = await unlessDamaged(() =>
+    asPromise<LoadedLog | null>((done) => loadLog(logStore, done)),
+  );
+  if (loaded === null) {
+    await asPromise<void>((done) => logStore.close(done));
+    await moveAside(start, 'log-damaged', damage);
+    return format(start);
+  }
+  checkFounding(start, identity, loaded);
+  const { replicaId, incarnation } = loaded.recovered.identity;
+  if (incarnation !== identity.incarnation || replicaId !== identity.replicaId) {
+    await asPromise<void>((done) => logStore.close(done));
+    await moveAside(start, 'log-foreign', 'log/ and identity.json were not formatted together');
+    return format(start);
+  }
+  const state = isWitness(start) ? null : await openState(start.disk, start.setAside, stateDamage, loaded);
+  return assemble(start, identity, { logStore, loaded, state }, false);
+}
+
+interface Parts {
+  readonly logStore: CompactableStore;
+  readonly loaded: LoadedLog;
+  /** Null for a witness. */
+  readonly state: StateParts | null;
+}
+
+function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew: boolean): OpenedDirectory {
+  const { disk, request, setAside } = start;
+  const verify = (done: Done<void>): void => {
+    disk.verify(['log']).then(
+      ({ logDamage }) => done(logDamage === null ? null : damaged(logDamage), undefined),
+      (error: unknown) => done(error instanceof Error ? error : damaged(String(error)), undefined),
+    );
+  };
+  let written = identity;
+  /** Synced before the log holds anything that a program of a lower level cannot read. */
+  const noteLevel = (level: number): void => {
+    if (level <= written.level) return;
+    written = { ...written, format: FORMAT_VERSION, level };
+    disk.writeText('identity.json', encodeIdentity(written));
+  };
+  const logParts = { store: parts.logStore, side: disk.openSide(), verify, noteLevel };
+  const log = new OrderedLogStore(logParts, parts.loaded);
+  const state =
+    parts.state === null
+      ? new WitnessState(log)
+      : new KvState(parts.state.store, parts.state.loaded, request.state ?? DEFAULT_STATE_OPTIONS);
+  return {
+    log,
+    state,
+    identity: parts.loaded.recovered.identity,
+    clusterId: identity.clusterId,
+    foundingList: identity.founding,
+    mayFound: identity.mayFound && !disk.exists('set-aside'),
+    isNew,
+    setAside,
+    repairs: repairsIn(disk),
+    setClusterId(clusterId) {
+      if (written.clusterId === clusterId) return;
+      if (written.clusterId !== NO_CLUSTER) {
+        const message = `${disk.name} belongs to cluster ${written.clusterId}, not ${clusterId}`;
+        throw new DirectoryError('foreign', message);
+      }
+      written = { ...written, clusterId };
+      disk.writeText('identity.json', encodeIdentity(written));
+    },
+    condemnState: (reason) => disk.writeText('state-condemned', reason),
+    condemnLog: (reason) => disk.writeText('log-condemned', reason),
+    leaveCluster(reason) {
+      // First, because a directory that is set aside keeps its cluster.
+      written = { ...written, clusterId: NO_CLUSTER };
+      disk.writeText('identity.json', encodeIdentity(written));
+      disk.writeText('log-condemned', reason);
+    },
+    noteRemoved: (message) => disk.writeText('removed', message),
+    setReserve: (held) => disk.setReserve(held && start.request.reserve !== false),
+    hasReserve: () => start.request.reserve === false || disk.hasReserve(),
+    async close() {
+      await asPromise<void>((done) => log.close(done));
+      await asPromise<void>((done) => state.close(done));
+    },
+  };
+}

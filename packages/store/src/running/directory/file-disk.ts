@@ -1,0 +1,360 @@
+/** A data directory in the file system. All files and folders are synced before anything relies on them. */
+import type { ReplicaId } from '@kvd/paxos';
+import { randomBytes } from 'node:crypto';
+import {
+  chmodSync,
+  closeSync,
+  existsSync,
+  fsyncSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { asStoreError, DirectoryError, damaged, StoreError } from '../../errors.js';
+import { LevelStore, type LevelStoreOptions } from '../../leveldb/index.js';
+import { DiskSideFile, type SideFile } from '../log/side-file.js';
+import { readText } from '../../readable.js';
+import { StateStore } from '../state/state-store.js';
+import type { Patience } from '../verify/reader-process.js';
+import { mustAnswer, untilItAnswers, verifyInChild } from '../verify/verify-child.js';
+import type { DirectoryDisk, Part, StorePart, Verdict } from './directory-disk.js';
+import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
+
+const MIB = 1024 * 1024;
+/** The rights of a folder with data, and of its parents. */
+const PRIVATE = 0o700;
+const USUAL = 0o777;
+/** Room for LevelDB to open on a full disk: it first writes its write-ahead files out as tables. */
+const RESERVE_BYTES = 80 * MIB;
+const RESERVE = 'reserve';
+/** Files of a LevelDB that hold data. */
+const LEVEL_DATA = /\.(ldb|sst|log)$|^MANIFEST-/;
+
+/**
+ * The most outdated values of a state. Their keys are kept on disk and in memory. They are removed together,
+ * because each removal makes a table that overlaps others.
+ */
+const OUTDATED_MAX = 4096;
+const DEAD_BYTES_MAX = 64 * MIB;
+
+/** Folders that a replica or a file system makes. */
+const FOLDERS = new Set(['kept-log', 'set-aside', 'state-dropped', 'lost+found']);
+const STORES = new Set(['log', 'state', 'values']);
+
+const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'createIfMissing'>> = {
+  // Entries are written once and read only by replicas that catch up, so compression would not pay. The write
+  // buffer holds what arrives while the state is compacted, because all databases of a process share one
+  // thread of LevelDB. Tables are only moved down the levels, each move with a sync, so few large ones are
+  // best.
+  log: { writeBufferBytes: 32 * MIB, cacheBytes: 4 * MIB, compression: false, tableBytes: 8 * MIB },
+  // A larger write buffer means fewer compactions. At 100,000 keys of 100 B it saves a sixth of the cost of a
+  // put.
+  state: { writeBufferBytes: 32 * MIB, cacheBytes: 16 * MIB, compression: true },
+  // Nothing is overwritten here, so a larger write buffer would save nothing.
+  values: { writeBufferBytes: 8 * MIB, cacheBytes: 8 * MIB, compression: true, tableBytes: 8 * MIB },
+};
+
+/**
+ * Write buffers of the state, by replica. All replicas write the same data. With equal buffers all would
+ * compact at the same time, and no majority would be fast.
+ */
+const STATE_WRITE_BUFFER_BYTES = [32 * MIB, 26 * MIB, 39 * MIB, 29 * MIB, 35 * MIB] as const;
+
+/** Time between two looks at a disk that is away. */
+const AWAY_MS = 5_000;
+
+/**
+ * Opens the data directory of a replica, or formats a new one. Waits for a disk that does not answer. Only one process
+ * may have it open. `close` closes it; so does closing both its log and its state.
+ * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
+ * @throws StoreError the disk failed
+ */
+export async function openDirectory(path: string, request: DirectoryRequest): Promise<OpenedDirectory> {
+  const disk = new FileDisk(resolve(path), request.replicaId, request.patience);
+  for (;;) {
+    try {
+      await untilItAnswers(disk.name, disk.patience);
+      const isUnused = isEmptyAndOurs(disk.name);
+      makeDirectory(disk.name);
+      const opened = await openOnDisk(disk, request);
+      if (isUnused) closeToOthers(disk.name);
+      disk.patience.onWait?.(null);
+      return opened;
+    } catch (error) {
+      const { kind, message } = asStoreError(error);
+      if (kind !== 'away') {
+        if (isFileError(error)) throw new DirectoryError('io', `${disk.name}: ${error.message}`);
+        throw error;
+      }
+      disk.patience.onWait?.(message);
+      await setTimeout(AWAY_MS, undefined, { signal: disk.patience.signal });
+    }
+  }
+}
+
+export class FileDisk implements DirectoryDisk {
+  /** `replicaId` only decides the size of a write buffer. */
+  constructor(
+    readonly name: string,
+    private readonly replicaId: ReplicaId = 0,
+    readonly patience: Patience = {},
+  ) {}
+
+  /** A part that cannot be looked at also counts as existing. */
+  exists(part: Part): boolean {
+    try {
+      return statSync(this.path(part), { throwIfNoEntry: false }) !== undefined;
+    } catch {
+      return true;
+    }
+  }
+
+  /** Includes a log or a state without a LevelDB. Ignores files: people may keep notes there. */
+  strangers(): readonly string[] {
+    return readdirSync(this.name, { withFileTypes: true })
+      .filter((entry) => entry.isDirectory() && !entry.name.startsWith('.') && !FOLDERS.has(entry.name))
+      .map(({ name }) => name)
+      .filter((name) => !STORES.has(name) || !this.isLevel(name));
+  }
+
+  private isLevel(folder: string): boolean {
+    const names = readdirSync(join(this.name, folder));
+    return names.length === 0 || names.some((name) => name === 'CURRENT' || name.startsWith('MANIFEST-'));
+  }
+
+  readText(part: Part): string | null {
+    return this.exists(part) ? readText(part, this.path(part)) : null;
+  }
+
+  writeText(part: Part, text: string): void {
+    const temporary = `${this.path(part)}.new`;
+    writeSynced(temporary, Buffer.from(text));
+    renameSync(temporary, this.path(part));
+    this.sync();
+  }
+
+  remove(parts: readonly Part[]): void {
+    for (const part of parts) rmSync(this.path(part), { recursive: true, force: true });
+    this.sync();
+  }
+
+  dropState(): void {
+    const state = this.path('state');
+    const dropped = this.path('state-dropped');
+    // An attempt to open a missing state leaves a folder without data.
+    const isThere = existsSync(state) && readdirSync(state).some((name) => LEVEL_DATA.test(name));
+    if (isThere) {
+      rmSync(dropped, { recursive: true, force: true });
+      renameSync(state, dropped);
+    }
+    // A crash between the two moves has left values/ behind: it is moved now.
+    const values = join(dropped, 'values');
+    if (existsSync(dropped) && this.exists('values') && !existsSync(values)) {
+      renameSync(this.path('values'), values);
+      syncDirectory(dropped);
+    }
+    this.remove(['state', 'values']);
+  }
+
+  setAside(parts: readonly Part[], label: string, reason: string): string {
+    const aside = this.path('set-aside');
+    mkdirSync(aside, { recursive: true });
+    const numbers = readdirSync(aside).map((name) => Number.parseInt(name, 10) || 0);
+    const place = join(aside, `${Math.max(0, ...numbers) + 1}-${label}`);
+    mkdirSync(place);
+    writeSynced(join(place, 'REASON'), Buffer.from(`${reason}\n`));
+    syncDirectory(aside);
+    this.copyIdentity(join(place, 'identity.json'));
+    for (const part of parts) if (this.exists(part)) renameSync(this.path(part), join(place, part));
+    syncDirectory(place);
+    this.sync();
+    return place;
+  }
+
+  openStore(part: 'log', createIfMissing: boolean): Promise<LevelStore>;
+  openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore>;
+  async openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore> {
+    if (part === 'state')
+      return openStateStore(this.name, { createIfMissing, mayCreate: true }, this.replicaId);
+    const store = await LevelStore.open(this.path(part), { ...levelOptions(part), createIfMissing });
+    if (createIfMissing) syncDirectory(this.path(part));
+    return store;
+  }
+
+  createSide(bytes: Buffer): void {
+    writeSynced(this.path('acknowledged'), bytes);
+  }
+
+  openSide(): SideFile {
+    if (!this.exists('acknowledged')) throw damaged('the side file is missing');
+    return new DiskSideFile(this.path('acknowledged'));
+  }
+
+  sync(): void {
+    syncDirectory(this.name);
+  }
+
+  verify(parts: readonly StorePart[]): Promise<Verdict> {
+    return verifyInChild(this.name, parts, this.patience);
+  }
+
+  mustAnswer(): Promise<void> {
+    return mustAnswer(this.name, this.patience);
+  }
+
+  newIncarnation(): string {
+    return randomBytes(16).toString('hex');
+  }
+
+  nowMs(): number {
+    return Date.now();
+  }
+
+  setReserve(held: boolean): void {
+    const path = join(this.name, RESERVE);
+    if (!held) return rmSync(path, { force: true });
+    // A shorter file was made by an earlier version, or interrupted.
+    const { size } = statSync(path, { throwIfNoEntry: false }) ?? { size: 0 };
+    if (size < RESERVE_BYTES) fillFile(path, RESERVE_BYTES);
+  }
+
+  hasReserve(): boolean {
+    return existsSync(join(this.name, RESERVE));
+  }
+
+  /** Copies the identity file. One that cannot be read is linked instead, where the file system has links. */
+  private copyIdentity(target: string): void {
+    try {
+      const identity = this.readText('identity.json');
+      if (identity !== null) writeSynced(target, Buffer.from(identity));
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error;
+      try {
+        linkSync(this.path('identity.json'), target);
+      } catch {
+        // Without links, an identity file that nobody can read is not kept.
+      }
+    }
+  }
+
+  private path(part: Part): string {
+    return join(this.name, part);
+  }
+}
+
+/**
+ * Opens both databases of a state, state/ and values/. `mayCreate`: creates values/ if it is missing, as in
+ * older directories (identity-file.ts). The verification must not create it. @throws StoreError
+ */
+export function openStateStore(
+  directory: string,
+  { createIfMissing, mayCreate }: { readonly createIfMissing: boolean; readonly mayCreate: boolean },
+  replicaId: ReplicaId = 0,
+): Promise<StateStore> {
+  const open = async (part: 'state' | 'values', create: boolean): Promise<LevelStore> => {
+    const options = { ...levelOptions(part, replicaId), createIfMissing: create };
+    const store = await LevelStore.open(join(directory, part), options);
+    if (create) for (const path of [join(directory, part), directory]) syncDirectory(path);
+    return store;
+  };
+  return StateStore.open({
+    mayCreate,
+    paced: true,
+    outdatedMax: OUTDATED_MAX,
+    deadBytesMax: DEAD_BYTES_MAX,
+    hasValues: () => existsSync(join(directory, 'values', 'CURRENT')),
+    openRecords: () => open('state', createIfMissing),
+    openValues: (create) => open('values', create),
+  });
+}
+
+/** The options of a LevelDB. The verification uses the same ones as the replica. */
+export function levelOptions(part: StorePart | 'values', replicaId: ReplicaId = 0): LevelStoreOptions {
+  const options = { ...STORE_OPTIONS[part], createIfMissing: false };
+  if (part !== 'state') return options;
+  const sizes = STATE_WRITE_BUFFER_BYTES;
+  return { ...options, writeBufferBytes: sizes[replicaId % sizes.length] ?? options.writeBufferBytes };
+}
+
+/**
+ * True for a folder that somebody made for this replica and left open to all users. A folder that all may
+ * write to, as /tmp, is for others, too.
+ */
+function isEmptyAndOurs(path: string): boolean {
+  const found = statSync(path, { throwIfNoEntry: false });
+  if (found === undefined || !found.isDirectory() || found.uid !== process.getuid?.()) return false;
+  const isForAll = (found.mode & 0o005) !== 0 && (found.mode & 0o002) === 0;
+  return isForAll && readdirSync(path).every((name) => name === 'lost+found');
+}
+
+function closeToOthers(path: string): void {
+  try {
+    chmodSync(path, PRIVATE);
+  } catch {
+    // Some file systems have the same rights for all their folders.
+  }
+}
+
+/**
+ * Creates a folder that only its owner can read, and its parents with the usual rights. Syncs each into its
+ * parent.
+ */
+export function makeDirectory(path: string, mode = PRIVATE): void {
+  if (existsSync(path)) return;
+  makeDirectory(dirname(path), USUAL);
+  try {
+    // Not recursive: Node.js 20 would try for ever where a parent allows no folders (procfs).
+    mkdirSync(path, { mode });
+  } catch (error) {
+    if (!isFileError(error) || !('code' in error) || error.code !== 'EEXIST') throw error;
+  }
+  syncDirectory(dirname(path));
+}
+
+function writeSynced(path: string, bytes: Buffer): void {
+  const fd = openSync(path, 'w');
+  try {
+    writeFileSync(fd, bytes);
+    fsyncSync(fd);
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** Fills a file, or leaves none behind. */
+function fillFile(path: string, bytes: number): void {
+  const fd = openSync(path, 'w');
+  // Random bytes, because a file system that compresses would give zeros no room.
+  const noise = randomBytes(MIB);
+  try {
+    for (let written = 0; written < bytes; written += noise.length) writeSync(fd, noise);
+  } catch (error) {
+    rmSync(path, { force: true });
+    throw error;
+  } finally {
+    closeSync(fd);
+  }
+}
+
+function syncDirectory(path: string): void {
+  const fd = openSync(path, 'r');
+  try {
+    fsyncSync(fd);
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** True for an error of the file system, false for one of kvd. */
+function isFileError(error: unknown): error is Error {
+  return error instanceof Error && 'syscall' in error;
+}

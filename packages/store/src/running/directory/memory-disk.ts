@@ -1,0 +1,313 @@
+/**
+ * A data directory in memory, for the simulator and for tests. MemoryDisk is the hardware: it survives
+ * crashes, and tests can damage it. openMemoryDirectory starts a process on it, with the code that opens real
+ * directories.
+ */
+import type { Identity, Incarnation } from '@kvd/paxos';
+import { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from '../../database/memory-store.js';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { asStoreError, DirectoryError, StoreError } from '../../errors.js';
+import { formatLogOps, freshLog } from '../log/log-loader.js';
+import { OrderedLogStore } from '../log/log-store.js';
+import { formatSide, MemorySideFile } from '../log/side-file.js';
+import { asPromise } from '../../as-promise.js';
+import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../state/kv-state-options.js';
+import { KvState } from '../state/kv-state.js';
+import { formatStateOps, freshState } from '../state/state-loader.js';
+import { StateStore } from '../state/state-store.js';
+import { type Check, type Report, Verification } from '../verify/verification.js';
+import { verifyLogPart, verifyStatePart } from '../verify/verify-parts.js';
+import type { DirectoryDisk, Part, StorePart, Verdict } from './directory-disk.js';
+import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
+
+/** The values of the state have a database of their own (state-store.ts). */
+export type Database = StorePart | 'values';
+
+/** A disk with one data directory. Tests damage it through its public fields. */
+export class MemoryDisk {
+  readonly stores = new Map<Database, MemoryContent>();
+  readonly texts = new Map<Part, string>();
+  /** The side file; null if there is none. */
+  side: Buffer | null = null;
+  /** What was set aside, and why. */
+  readonly aside: { readonly label: string; readonly reason: string }[] = [];
+  private process: MemoryProcess | null = null;
+
+  get log(): MemoryContent | undefined {
+    return this.stores.get('log');
+  }
+
+  /** The state without the values that are stored apart. */
+  get state(): MemoryContent | undefined {
+    return this.stores.get('state');
+  }
+
+  /** Crashes the process that has the disk open: unsynced writes are lost, callbacks never called. */
+  crash(): void {
+    this.process?.crash();
+    this.process = null;
+  }
+
+  /** Replaces the disk with an empty one. */
+  wipe(): void {
+    this.crash();
+    this.stores.clear();
+    this.texts.clear();
+    this.side = null;
+    this.aside.length = 0;
+  }
+
+  /** @throws DirectoryError locked */
+  lock(process: MemoryProcess): void {
+    if (this.process !== null) throw new DirectoryError('locked', 'the disk is in use by another process');
+    this.process = process;
+  }
+
+  unlock(process: MemoryProcess): void {
+    if (this.process === process) this.process = null;
+  }
+}
+
+/** The time that a process on a MemoryDisk has, and what happens to the checks of its directory. */
+export interface MemoryProcessPorts {
+  after(ms: number, task: () => void): void;
+  /** Does something end this check early that has nothing to do with the disk? */
+  isCutShort(): boolean;
+}
+
+/** A check on a MemoryDisk may be silent for this long, at first. */
+const SILENT_MS_MAX = 100;
+/** Where there is no time, a disk answers at once. */
+const TIMELESS: MemoryProcessPorts = { after: () => undefined, isCutShort: () => false };
+
+/**
+ * Opens the disk as a start of a process does. After a crash() of the disk, open it again. `newIncarnation`
+ * is called when the disk is formatted.
+ * @throws DirectoryError, StoreError as openDirectory
+ */
+export async function openMemoryDirectory(
+  disk: MemoryDisk,
+  request: DirectoryRequest & { readonly newIncarnation: () => Incarnation },
+  schedule: Schedule = scheduleMicrotask,
+  stateSchedule: Schedule = schedule,
+  ports: MemoryProcessPorts = TIMELESS,
+): Promise<OpenedDirectory> {
+  const schedules = { log: schedule, state: stateSchedule };
+  const process = new MemoryProcess(disk, schedules, request.newIncarnation, ports);
+  disk.lock(process);
+  try {
+    const opened = await openOnDisk(process, request);
+    return {
+      ...opened,
+      async close() {
+        await opened.close();
+        disk.unlock(process);
+      },
+    };
+  } catch (error) {
+    disk.unlock(process);
+    throw error;
+  }
+}
+
+/** A new log in memory, for tests of a replica. */
+export function createMemoryLog(identity: Identity, schedule: Schedule = scheduleMicrotask): OrderedLogStore {
+  const content = new MemoryContent();
+  content.apply(formatLogOps(identity));
+  const loaded = freshLog(identity);
+  const side = new MemorySideFile(formatSide(loaded.recovered.marker));
+  const store = new MemoryStore(content, schedule);
+  const verify = (done: (error: Error | null, result: void) => void): void => {
+    verifyLogPart(new MemoryStore(content, schedule), side, done);
+  };
+  return new OrderedLogStore({ store, side, verify }, loaded);
+}
+
+/** A new, empty state in memory, for tests of a replica. */
+export function createMemoryState(
+  schedule: Schedule = scheduleMicrotask,
+  options: KvStateOptions = DEFAULT_STATE_OPTIONS,
+): KvState {
+  const content = new MemoryContent();
+  content.apply(formatStateOps());
+  return new KvState(new MemoryStore(content, schedule), freshState(), options);
+}
+
+function isDatabase(part: Part): part is Database {
+  return part === 'log' || part === 'state' || part === 'values';
+}
+
+/** A process that has a MemoryDisk open. */
+class MemoryProcess implements DirectoryDisk {
+  readonly name = 'the memory disk';
+  private readonly opened: MemoryStore[] = [];
+  /** How many reads the disk has answered. */
+  private answers = 0;
+
+  constructor(
+    private readonly disk: MemoryDisk,
+    private readonly schedules: Readonly<Record<StorePart, Schedule>>,
+    readonly newIncarnation: () => Incarnation,
+    private readonly ports: MemoryProcessPorts,
+  ) {}
+
+  crash(): void {
+    for (const store of this.opened) store.crash();
+  }
+
+  exists(part: Part): boolean {
+    if (isDatabase(part)) return this.disk.stores.has(part);
+    if (part === 'acknowledged') return this.disk.side !== null;
+    if (part === 'set-aside') return this.disk.aside.length > 0;
+    return this.disk.texts.has(part);
+  }
+
+  strangers(): readonly string[] {
+    return [];
+  }
+
+  readText(part: Part): string | null {
+    return this.disk.texts.get(part) ?? null;
+  }
+
+  writeText(part: Part, text: string): void {
+    this.disk.texts.set(part, text);
+  }
+
+  remove(parts: readonly Part[]): void {
+    for (const part of parts) {
+      if (isDatabase(part)) this.disk.stores.delete(part);
+      else if (part === 'acknowledged') this.disk.side = null;
+      else this.disk.texts.delete(part);
+    }
+  }
+
+  dropState(): void {
+    this.remove(['state', 'values']);
+  }
+
+  setAside(parts: readonly Part[], label: string, reason: string): string {
+    this.remove(parts);
+    this.disk.aside.push({ label, reason });
+    return `set-aside/${this.disk.aside.length}-${label}`;
+  }
+
+  openStore(part: 'log', createIfMissing: boolean): Promise<MemoryStore>;
+  openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore>;
+  async openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore> {
+    return part === 'log' ? this.database('log', createIfMissing) : this.stateStore(createIfMissing, true);
+  }
+
+  private stateStore(createIfMissing: boolean, mayCreate: boolean): Promise<OrderedStore> {
+    return StateStore.open({
+      mayCreate,
+      paced: false,
+      // A small limit, so that simulations see outdated values being deleted.
+      outdatedMax: 8,
+      deadBytesMax: 0,
+      hasValues: () => this.disk.stores.has('values'),
+      openRecords: async () => this.database('state', createIfMissing),
+      openValues: async (create) => this.database('values', create),
+    });
+  }
+
+  private database(name: Database, createIfMissing: boolean): MemoryStore {
+    let content = this.disk.stores.get(name);
+    if (content === undefined) {
+      if (!createIfMissing) throw new StoreError('damaged', `${name} does not exist`);
+      content = new MemoryContent();
+      this.disk.stores.set(name, content);
+    }
+    const schedule = this.schedules[name === 'log' ? 'log' : 'state'];
+    const store = new MemoryStore(content, (task, kind) =>
+      schedule(() => {
+        this.answers += 1;
+        task();
+      }, kind),
+    );
+    this.opened.push(store);
+    return store;
+  }
+
+  createSide(bytes: Buffer): void {
+    this.disk.side = bytes;
+  }
+
+  openSide(): MemorySideFile {
+    if (this.disk.side === null) throw new StoreError('damaged', 'the side file is missing');
+    return new MemorySideFile(this.disk.side);
+  }
+
+  sync(): void {}
+
+  verify(parts: readonly StorePart[]): Promise<Verdict> {
+    const { ports } = this;
+    const verification = new Verification({
+      silentMsMax: SILENT_MS_MAX,
+      run: (some, _how, silentMsMax) => this.check(some, silentMsMax),
+      pause: (ms) => new Promise((resolve) => ports.after(ms, resolve)),
+      onWait: () => undefined,
+    });
+    return verification.verdict(parts);
+  }
+
+  async mustAnswer(): Promise<void> {}
+
+  nowMs(): number {
+    return 0;
+  }
+
+  setReserve(): void {}
+
+  hasReserve(): boolean {
+    return true;
+  }
+
+  /** A check as in a process of its own, which is ended when the disk is silent. */
+  private check(parts: readonly StorePart[], silentMsMax: number): Promise<Check> {
+    const reports: Report[] = [];
+    if (this.ports.isCutShort()) return Promise.resolve({ reports, wasSilent: false, how: 'it was killed' });
+    const first = this.opened.length;
+    return new Promise((resolve, reject) => {
+      let isOver = false;
+      const end = (wasSilent: boolean): void => {
+        isOver = true;
+        resolve({ reports, wasSilent, how: wasSilent ? 'the disk did not answer' : '' });
+      };
+      const watch = (answers: number): void =>
+        this.ports.after(silentMsMax, () => {
+          if (isOver) return;
+          if (answers !== this.answers) return watch(this.answers);
+          for (const store of this.opened.splice(first)) store.crash();
+          end(true);
+        });
+      watch(this.answers);
+      this.checkParts(parts, reports).then(() => end(false), reject);
+    });
+  }
+
+  private async checkParts(parts: readonly StorePart[], reports: Report[]): Promise<void> {
+    for (const part of parts) {
+      const reason = await this.damageOf(part);
+      reports.push(reason === null ? { part, kind: 'ok' } : { part, kind: 'damaged', reason });
+      if (part === 'log' && reason !== null) return;
+    }
+  }
+
+  private async damageOf(part: StorePart): Promise<string | null> {
+    if (!this.disk.stores.has(part)) return `${part} is missing`;
+    // As on a real disk, a read that fails does not prove damage.
+    try {
+      const store = part === 'log' ? this.database('log', false) : await this.stateStore(false, false);
+      await asPromise<void>((done) => {
+        if (part === 'state') verifyStatePart(store, true, done);
+        else verifyLogPart(store, { read: () => this.openSide().read() }, done);
+      });
+      return null;
+    } catch (error) {
+      const { kind, message } = asStoreError(error);
+      if (kind === 'damaged') return message;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * The history that is not on disk yet: earlier versions of keys, and what revisions did. It has two layers,
+ * which are frozen and flushed together with those of write-back.ts.
+ */
+import type { HistoryPosition, Revision, RevisionNote } from '@kvd/protocol';
+import type { Victims } from '../apply/victims.js';
+import { ByteArena } from '../../bytes/byte-arena.js';
+import { addSealed, Hash64 } from '../../bytes/content-hash.js';
+import { seal } from '../../bytes/sealed.js';
+import type { StoreOp } from '../../database/ordered-store.js';
+import { type KvRecord, modRevisionOf } from '../state/kv-record.js';
+import { hasNewValue, valueOp } from '../state/values-apart.js';
+import {
+  type RevisionDone,
+  type RevisionPart,
+  revisionKey,
+  sealVersion,
+  type Version,
+} from './history-records.js';
+import type { EventList } from './large-revision.js';
+import { RevisionLog } from './revision-log.js';
+import type { VersionSpans } from './version-spans.js';
+
+/** Keys that one revision deleted together. */
+interface Deletion {
+  readonly victims: Victims;
+  readonly superseded: Revision;
+}
+
+function versionIn({ victims, superseded }: Deletion, i: number): Version {
+  const record = victims.recordAt(i) as KvRecord;
+  return { revision: modRevisionOf(record), superseded, record };
+}
+
+/**
+ * Versions lie in lists and an arena, not in one object each, because all of them live until the next flush.
+ * The index by key is made only when a read of the past needs it.
+ */
+export class HistoryLayer {
+  readonly revisions = new RevisionLog();
+  private readonly keys: string[] = [];
+  private readonly superseded: Revision[] = [];
+  private readonly places: number[] = [];
+  private readonly lengths: number[] = [];
+  private readonly bytes = new ByteArena();
+  /** The versions of a key, as indexes into the lists, ascending. Covers the first `indexed` versions. */
+  private readonly byKey = new Map<string, number[]>();
+  private indexed = 0;
+  private readonly deleted: Deletion[] = [];
+
+  get versionCount(): number {
+    return this.deleted.reduce((count, { victims }) => count + victims.length, this.keys.length);
+  }
+
+  /** Adds a version that revision `superseded` replaced or deleted. */
+  addVersion(key: string, record: KvRecord, superseded: Revision): void {
+    this.keys.push(key);
+    this.superseded.push(superseded);
+    this.places.push(this.bytes.add(record));
+    this.lengths.push(record.length);
+  }
+
+  /** Adds the versions of all these keys, which revision `superseded` deleted. */
+  addDeletion(victims: Victims, superseded: Revision): void {
+    this.deleted.push({ victims, superseded });
+  }
+
+  /** The key's versions. Their records are valid only until the layer is flushed. */
+  *versionsOf(key: string): Generator<Version> {
+    this.index();
+    for (const i of this.byKey.get(key) ?? []) yield this.version(i);
+    for (const deletion of this.deleted) {
+      const i = deletion.victims.indexOf(key);
+      if (i >= 0) yield versionIn(deletion, i);
+    }
+  }
+
+  /** All versions. Their records are valid only until the layer is flushed. */
+  *versions(): Generator<readonly [key: string, version: Version]> {
+    for (const [i, key] of this.keys.entries()) yield [key, this.version(i)];
+    for (const deletion of this.deleted)
+      for (const [i, key] of deletion.victims.keys.entries()) yield [key, versionIn(deletion, i)];
+  }
+
+  /** Empties the layer and keeps its memory for new versions. */
+  clear(): void {
+    this.revisions.clear();
+    for (const list of [this.keys, this.superseded, this.places, this.lengths]) list.length = 0;
+    this.bytes.clear();
+    this.byKey.clear();
+    this.indexed = 0;
+    this.deleted.length = 0;
+  }
+
+  private version(i: number): Version {
+    const record = this.bytes.view(this.places[i] as number, this.lengths[i] as number);
+    return { revision: modRevisionOf(record), superseded: this.superseded[i] as Revision, record };
+  }
+
+  private index(): void {
+    for (; this.indexed < this.keys.length; this.indexed += 1) {
+      const key = this.keys[this.indexed] as string;
+      const known = this.byKey.get(key);
+      if (known === undefined) this.byKey.set(key, [this.indexed]);
+      else known.push(this.indexed);
+    }
+  }
+}
+
+export class HistoryBuffer {
+  active = new HistoryLayer();
+  frozen: HistoryLayer | null = null;
+  /** An empty layer that becomes the active one next. */
+  private spare: HistoryLayer | null = null;
+
+  /** Number of changes that a flush would write. Each costs about as much as a key. */
+  get size(): number {
+    const { active, frozen } = this;
+    return Math.max(active.versionCount, active.revisions.count) + (frozen?.revisions.count ?? 0);
+  }
+
+  addVersion(key: string, record: KvRecord, superseded: Revision): void {
+    this.active.addVersion(key, record, superseded);
+  }
+
+  addDeletion(victims: Victims, superseded: Revision): void {
+    this.active.addDeletion(victims, superseded);
+  }
+
+  addRevision(done: RevisionDone): void {
+    this.active.revisions.add(done);
+  }
+
+  addLargeRevision(revision: Revision, note: RevisionNote, events: EventList): void {
+    this.active.revisions.addLarge(revision, note, events);
+  }
+
+  /** The version of the key that this revision made, if it is in memory. */
+  versionOf(key: string, revision: Revision): Version | undefined {
+    return this.find(key, (version) => version.revision === revision);
+  }
+
+  /** The earlier version that the key had after this revision, if it is in memory. */
+  versionAt(key: string, revision: Revision): Version | undefined {
+    return this.find(key, (version) => wasValid(version, revision));
+  }
+
+  /** All versions in memory that were valid after this revision, of keys for which `isWanted` is true. */
+  *versionsAt(
+    revision: Revision,
+    isWanted: (key: string) => boolean,
+  ): Generator<readonly [key: string, version: Version]> {
+    for (const layer of this.layers())
+      for (const [key, version] of layer.versions())
+        if (isWanted(key) && wasValid(version, revision)) yield [key, owned(version)];
+  }
+
+  /** What revisions from `revision` on did, if it is in memory. The first record may begin earlier. */
+  revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
+    return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records]
+      .filter(({ through }) => through >= revision)
+      .map((record) => record.snapshot());
+  }
+
+  /** What was done before this event, if it is in memory, the newest first. */
+  revisionsBefore({ revision, index }: HistoryPosition): (() => readonly RevisionPart[])[] {
+    const end = revisionKey(revision, index);
+    return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records]
+      .filter(({ key }) => Buffer.compare(key, end) < 0)
+      .map((record) => record.snapshot())
+      .reverse();
+  }
+
+  /** The revisions that made and superseded the versions in memory, of keys for which `isWanted` is true. */
+  *changesOf(isWanted: (key: string) => boolean): Generator<Revision> {
+    for (const layer of this.layers())
+      for (const [key, { revision, superseded }] of layer.versions())
+        if (isWanted(key)) yield* [revision, superseded];
+  }
+
+  freeze(): HistoryLayer {
+    this.frozen = this.active;
+    this.frozen.revisions.end();
+    this.active = this.spare ?? new HistoryLayer();
+    this.spare = null;
+    return this.frozen;
+  }
+
+  thaw(): void {
+    this.spare = this.frozen;
+    this.spare?.clear();
+    this.frozen = null;
+  }
+
+  private layers(): HistoryLayer[] {
+    return this.frozen === null ? [this.active] : [this.active, this.frozen];
+  }
+
+  private find(key: string, isIt: (version: Version) => boolean): Version | undefined {
+    for (const layer of this.layers())
+      for (const version of layer.versionsOf(key)) if (isIt(version)) return owned(version);
+    return undefined;
+  }
+}
+
+/** The version with a copy of its record. */
+function owned(version: Version): Version {
+  return { ...version, record: Buffer.from(version.record) };
+}
+
+function wasValid(version: Version, revision: Revision): boolean {
+  return version.revision <= revision && revision < version.superseded;
+}
+
+/** Makes the records of a layer one by one, on logical keys, and counts what they add to the disk. */
+export class HistoryRecords {
+  count = 0;
+  readonly hash = new Hash64();
+
+  constructor(
+    private readonly layer: HistoryLayer,
+    private readonly flush: number,
+    /** The revision that is on disk. */
+    private readonly flushed: Revision,
+    private readonly spans: VersionSpans,
+  ) {}
+
+  /** May be called once. */
+  *make(): Generator<StoreOp> {
+    const { layer, flush, flushed, spans } = this;
+    for (const [key, version] of layer.versions()) {
+      const logical = spans.keyOf(key, version);
+      yield this.counted(logical, sealVersion(logical, flush, version));
+      // Only the stub counts toward the size of the history, not the value.
+      if (hasNewValue(version.record, flushed)) yield valueOp(key, version.record);
+    }
+    for (const record of layer.revisions.records)
+      yield this.counted(record.key, seal(record.key, flush, record.body()));
+  }
+
+  private counted(key: Buffer, value: Buffer): StoreOp {
+    this.count += 1;
+    addSealed(this.hash, value);
+    return { key, value };
+  }
+}

@@ -1,0 +1,103 @@
+/** The lines of a page of the history: the events of a range that were taken, with what the keys held. */
+import {
+  type Entry,
+  eventBytes,
+  type KvEvent,
+  noteBytes,
+  PAGE_BYTES_MAX,
+  PAGE_ENTRIES_MAX,
+  type Revision,
+  type RevisionEvents,
+} from '@kvd/protocol';
+import type { StateModel } from '../apply/model.js';
+import { keyBytes, keyText } from '../../bytes/bytes.js';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { damaged } from '../../errors.js';
+import { isIn, type TextRange } from '../state/key-range.js';
+import { entryOf, type KvRecord, modRevisionOf } from '../state/kv-record.js';
+import { stateKey } from '../state/state-records.js';
+import type { RevisionPart, StoredEvent } from './history-records.js';
+
+/** The most versions that are looked up on disk for one page, all in one turn of about 20 ms. */
+const LOOKUPS_MAX = 8192;
+
+export interface LinesQuery {
+  readonly from: Uint8Array;
+  readonly to: Uint8Array;
+  /** Highest number of revisions. 0: as many as fit a page. */
+  readonly limit: number;
+  /** Adds to each event what the key held before. */
+  readonly previous: boolean;
+}
+
+export class HistoryLines {
+  readonly revisions: RevisionEvents[] = [];
+  private readonly range: TextRange;
+  private bytes = 0;
+  private events = 0;
+  private lookups = 0;
+
+  constructor(
+    private readonly store: OrderedStore,
+    private readonly model: StateModel,
+    private readonly query: LinesQuery,
+  ) {
+    this.range = { from: keyText(query.from), to: keyText(query.to) };
+  }
+
+  /** True if no event of this revision may be taken. */
+  isOverLimit(revision: Revision): boolean {
+    const { limit } = this.query;
+    return limit > 0 && this.revisions.length >= limit && this.revisions.at(-1)?.revision !== revision;
+  }
+
+  /**
+   * Takes an event if its key is wanted. Returns false if the page is full. @throws StoreError damaged: a
+   * version is missing, or was compacted meanwhile
+   */
+  take(part: RevisionPart, stored: StoredEvent): boolean {
+    if (!isIn(stored.key, this.range)) return true;
+    const event = this.resolve(part.revision, stored);
+    const last = this.revisions.at(-1);
+    const begun = last?.revision === part.revision ? last : null;
+    const size = eventBytes(event) + (begun === null ? noteBytes(part.note) : 0);
+    const isFirst = this.events === 0;
+    if (!isFirst && (this.bytes + size > PAGE_BYTES_MAX || this.isEnough())) return false;
+    this.bytes += size;
+    this.events += 1;
+    if (begun !== null) (begun.events as KvEvent[]).push(event);
+    else this.revisions.push({ revision: part.revision, note: part.note, events: [event] });
+    return true;
+  }
+
+  private isEnough(): boolean {
+    return this.events >= PAGE_ENTRIES_MAX || this.lookups >= LOOKUPS_MAX;
+  }
+
+  private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
+    const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
+    if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
+    return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
+  }
+
+  /** The entry that the key got in this revision, and which revision replaced it, if that is known. */
+  private entry(key: string, revision: Revision, superseded: Revision | null): Entry {
+    const present = this.model.space.lookup(key);
+    if (present !== null && modRevisionOf(present) === revision) return entryOf(keyBytes(key), present);
+    const inMemory = this.model.space.history.versionOf(key, revision);
+    const record = inMemory?.record ?? this.fromDisk(key, revision, superseded);
+    return entryOf(keyBytes(key), this.model.space.withValue(keyBytes(key), record));
+  }
+
+  private fromDisk(key: string, revision: Revision, superseded: Revision | null): KvRecord {
+    const { model, store } = this;
+    const read = (logical: Buffer): Buffer | undefined => {
+      this.lookups += 1;
+      return store.get(stateKey(model.generation, logical));
+    };
+    const [first, last] = superseded === null ? [revision + 1, model.revision] : [superseded, superseded];
+    const found = model.spans.find(read, key, revision, first, last);
+    if (found === undefined) throw damaged(`version ${revision} of a key is missing from the history`);
+    return found.record;
+  }
+}

@@ -1,0 +1,94 @@
+/** Finds the last revision up to a time. */
+import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
+import type { Moment } from '@kvd/replica';
+import type { StateModel } from '../apply/model.js';
+import { asPromise } from '../../as-promise.js';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import type { Stamp } from '../time/reckoning.js';
+import { searchByTime, timeText, uncertainText } from '../time/time-search.js';
+import { RevisionParts } from './revision-parts.js';
+
+/** At first, one revision of so many is looked at. */
+const SAMPLES_MAX = 128;
+const SAMPLED_MIN = 512;
+/** By how much the clock of who asks may be ahead. */
+const AHEAD_MS = 60_000;
+
+/** Goes with an error, and with a time before the first change of the cluster. */
+export const NO_REVISION: RevisionAt = { type: 'revision-at', revision: 0, madeMs: 0 };
+
+interface RevisionStamp extends Stamp {
+  readonly revision: Revision;
+}
+
+/**
+ * @param now what the clocks show now, in case that who asks did not tell
+ * @throws KvdError KVD_COMPACTED: the history does not go back so far. KVD_BAD_REQUEST: several revisions may be meant, or
+ *   the time is in the future
+ */
+export async function revisionAt(
+  store: OrderedStore,
+  model: StateModel,
+  { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
+  { clusterMs, wallMs }: Moment,
+): Promise<RevisionAt> {
+  const { generation, space, compactRevision, revision: newest } = model;
+  const present = { clusterMs, wallMs: nowMs || wallMs };
+  if (atMs > present.wallMs + AHEAD_MS)
+    throw bad(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
+  /** The stamps from a revision on, until `take` returns false. */
+  const read = async (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
+    const parts = new RevisionParts(store, generation, space.history, { revision: from, index: 0 });
+    await asPromise<void>((done) =>
+      parts.read(
+        ({ revision, note }) =>
+          revision < from || take({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
+        done,
+      ),
+    );
+  };
+  const each = Math.max(SAMPLED_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
+  const begin = (part: number): Revision => compactRevision + 1 + part * each;
+  const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
+    {
+      count: Math.ceil((newest - compactRevision) / each),
+      first: async (part) => {
+        let first: RevisionStamp | undefined;
+        await read(begin(part), (stamp) => {
+          if (stamp.revision < begin(part + 1)) first = stamp;
+          return false;
+        });
+        return first;
+      },
+      all: async (part) => {
+        const stamps: RevisionStamp[] = [];
+        await read(begin(part), (stamp) => {
+          if (stamp.revision >= begin(part + 1) || stamp.revision > newest) return false;
+          // Many revisions have the time of one tick.
+          if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
+          stamps.push(stamp);
+          return true;
+        });
+        return { stamps };
+      },
+    },
+    present,
+    atMs,
+  );
+  const choices = found.flatMap((index) => {
+    const { revision } = stamps[index] ?? {};
+    return revision === undefined ? [] : [{ revision, madeMs: timesMs[index] ?? 0 }];
+  });
+  const [choice] = choices;
+  if (choice === undefined) {
+    if (compactRevision === 0) return NO_REVISION;
+    const [oldest] = stamps;
+    const begins =
+      oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
+    throw new KvdError('KVD_COMPACTED', `the history does not go back to ${timeText(atMs)}${begins ?? ''}`);
+  }
+  if (found.length > 1) throw bad(uncertainText(atMs, choices));
+  return { type: 'revision-at', ...choice };
+}
+
+const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);

@@ -1,0 +1,199 @@
+/**
+ * One of the streams that a scan merges (scan.ts): records on disk in key order, overlaid by what memory
+ * knows of the same keys. It is read in pieces until it has all that fits into a page.
+ */
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import { compareText, keyBytes, keyText } from '../../bytes/bytes.js';
+import type { TextRange } from '../state/key-range.js';
+import { isStub, type KvRecord, sizeOf } from '../state/kv-record.js';
+import type { Pair, RangeReader } from '../../database/ordered-store.js';
+import { completeAll } from '../state/values-apart.js';
+
+/** The most keys that one page of a count covers. */
+const COUNT_MAX = 50_000;
+/** A page ends after this many records, even if few of them belong into it. */
+const READ_MAX = 50_000;
+/**
+ * How many records are read from disk at once. Each read has a cost of its own, whatever its size. So one is enough for a
+ * page of 1,024 entries, and for the key behind it, which shows where the next page begins.
+ */
+const DISK_PAGE = 1025;
+const DISK_PAGE_MIN = 64;
+/** Sizes of a piece when a sieve leaves records out, which is faster than the disk. */
+const SIEVED_MAX = 8192;
+const SIEVED_DISK_PAGE = 1024;
+
+export type Item = readonly [key: string, record: KvRecord];
+
+export interface ScanSource {
+  /** The key that was read last. All items before it are found. Null before the first read. */
+  readonly place: string | null;
+  /** True once the page is full, or the range has no more keys. */
+  readonly isDone: boolean;
+  /** The first key that did not fit into the page. Null if all did. */
+  readonly end: string | null;
+  /** Reads the next piece. */
+  readOn(done: Done<void>): void;
+  /** Returns the items before `end` with their values, and closes the source. */
+  finish(end: string | null, done: Done<readonly Item[]>): void;
+  close(): void;
+}
+
+/** Decodes a pair of the disk. The record is null if it does not count. */
+export type Decode = (pair: Pair) => { readonly key: string; readonly record: KvRecord | null };
+
+interface StreamParts {
+  /** The records that memory has, in key order. Null: the key is absent, even if the disk has it. */
+  readonly overlay: readonly (readonly [string, KvRecord | null])[];
+  readonly reader: RangeReader;
+  /** The key where `overlay` and `reader` end before the range does. Null: they do not. */
+  readonly rangeEnd: string | null;
+  readonly decode: Decode;
+  /** False if the pair can be left out as it is. Absent: none can. */
+  readonly mayMatch?: ((pair: Pair) => boolean) | undefined;
+  readonly generation: number;
+}
+
+export class ScanStream implements ScanSource {
+  /** How many records were read from disk. */
+  read = 0;
+  /** How many records, on disk and in memory, are not in the result. */
+  leftOut = 0;
+  place: string | null = null;
+  isDone = false;
+  end: string | null = null;
+  private readonly items: Item[] = [];
+  private readonly countMax: number;
+  /** Index of the next overlay entry. */
+  private position = 0;
+  private bytes = 0;
+
+  constructor(
+    private readonly request: ScanRequest,
+    private readonly parts: StreamParts,
+  ) {
+    this.countMax = pageCountMax(request);
+  }
+
+  close(): void {
+    this.parts.reader.close();
+  }
+
+  readOn(done: Done<void>): void {
+    const missing = this.countMax - this.items.length + 1;
+    const isSieved = this.parts.mayMatch !== undefined;
+    const wanted = isSieved ? SIEVED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
+    this.parts.reader.next(wanted, (error, pairs) => {
+      if (error !== null) return done(error, undefined);
+      try {
+        this.takeAll(pairs);
+      } catch (thrown) {
+        return done(thrown instanceof Error ? thrown : new Error(String(thrown)), undefined);
+      }
+      done(null, undefined);
+    });
+  }
+
+  finish(end: string | null, done: Done<readonly Item[]>): void {
+    const isBefore = ([key]: Item): boolean => end === null || compareKeys(this.request, key, end) < 0;
+    const items = this.items.filter(isBefore);
+    const { countOnly, keysOnly } = this.request;
+    if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) {
+      this.close();
+      return done(null, items);
+    }
+    const records = items.map(([key, record]) => [keyBytes(key), record] as const);
+    completeAll(this.parts.reader, this.parts.generation, records, (error, whole) => {
+      this.close();
+      done(
+        error,
+        whole.map((record, i): Item => [items[i]?.[0] as string, record]),
+      );
+    });
+  }
+
+  private takeAll(pairs: readonly Pair[]): void {
+    const { mayMatch } = this.parts;
+    for (const [i, pair] of pairs.entries()) {
+      // The last record is always decoded, because it shows how far the stream has got.
+      if (mayMatch !== undefined && i < pairs.length - 1 && !mayMatch(pair)) {
+        this.read += 1;
+        this.leftOut += 1;
+      } else if (!this.takeDisk(pair)) return;
+    }
+    if (pairs.length > 0) return;
+    this.isDone = true;
+    if (this.takeOverlayBefore(null)) this.end = this.parts.rangeEnd;
+  }
+
+  /** Returns false when the page is full. */
+  private takeDisk(pair: Pair): boolean {
+    const { key, record } = this.parts.decode(pair);
+    if (!this.takeOverlayBefore(key)) return false;
+    this.read += 1;
+    // A page ends between two keys, never between two versions of one key, or the next page would begin where
+    // this did.
+    const readMax = this.parts.mayMatch === undefined ? READ_MAX : SIEVED_MAX;
+    if (this.read > readMax && key !== this.place) return this.stopAt(key);
+    this.place = key;
+    return this.takeOrSkip(key, record);
+  }
+
+  private takeOrSkip(key: string, record: KvRecord | null): boolean {
+    const over = this.parts.overlay[this.position];
+    // Memory overrides all records of the key.
+    if (over?.[0] === key || record === null) return true;
+    return this.take(key, record);
+  }
+
+  /** Takes the overlay entries before `key`; all that are left if it is null. */
+  private takeOverlayBefore(key: string | null): boolean {
+    for (;;) {
+      const over = this.parts.overlay[this.position];
+      if (over === undefined || (key !== null && compareKeys(this.request, over[0], key) >= 0)) return true;
+      if (over[1] === null) this.leftOut += 1;
+      else if (!this.take(over[0], over[1])) return false;
+      this.position += 1;
+    }
+  }
+
+  private take(key: string, record: KvRecord): boolean {
+    const bytes = bytesOf(key, record, this.request);
+    const isFull = this.items.length > 0 && this.bytes + bytes > PAGE_BYTES_MAX;
+    if (isFull || this.items.length >= this.countMax) return this.stopAt(key);
+    this.items.push([key, record]);
+    this.bytes += bytes;
+    return true;
+  }
+
+  private stopAt(key: string): false {
+    this.isDone = true;
+    this.end = key;
+    return false;
+  }
+}
+
+export function textRangeOf(request: ScanRequest): TextRange {
+  return { from: keyText(request.from), to: keyText(request.to) };
+}
+
+/** Compares two keys in the order of the scan. */
+export function compareKeys({ reverse }: ScanRequest, a: string, b: string): number {
+  return reverse ? compareText(b, a) : compareText(a, b);
+}
+
+export function inOrder<T>(request: ScanRequest, entries: ReadonlyMap<string, T>): (readonly [string, T])[] {
+  return [...entries].sort(([a], [b]) => compareKeys(request, a, b));
+}
+
+export function pageCountMax({ countOnly, limit }: ScanRequest): number {
+  const pageMax = countOnly ? COUNT_MAX : PAGE_ENTRIES_MAX;
+  return limit > 0 ? Math.min(limit, pageMax) : pageMax;
+}
+
+/** How many bytes of a page the item takes. */
+export function bytesOf(key: string, record: KvRecord, { countOnly, keysOnly }: ScanRequest): number {
+  if (countOnly) return 0;
+  return key.length + (keysOnly ? 0 : sizeOf(record));
+}

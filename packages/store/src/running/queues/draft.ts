@@ -1,0 +1,66 @@
+/** The changes of a revision that is in the making, as far as queues add to them. */
+import { keyBytes } from '../../bytes/bytes.js';
+import type { Change, KeySpace } from '../apply/key-space.js';
+import { leaseOf, valueOf } from '../state/kv-record.js';
+import type { QueueIndex } from './queue-index.js';
+import type { QueueTable } from './queue-table.js';
+
+export class Draft {
+  /** The queues that the changes touch. */
+  readonly queues = new Set<QueueIndex>();
+  private readonly changes = new Map<string, Change>();
+
+  constructor(
+    private readonly space: KeySpace,
+    private readonly table: QueueTable,
+    changes: readonly Change[],
+  ) {
+    for (const change of changes) this.set(change);
+  }
+
+  get list(): readonly Change[] {
+    return [...this.changes.values()];
+  }
+
+  /** The value that the key has after these changes; null: it is absent. */
+  valueOf(key: string): Uint8Array | null {
+    const change = this.changes.get(key);
+    const record = change === undefined ? this.space.lookup(key) : change.after;
+    return record === null ? null : valueOf(record);
+  }
+
+  has(key: string): boolean {
+    const change = this.changes.get(key);
+    return (change === undefined ? this.space.lend(key) : change.after) !== null;
+  }
+
+  put(key: string, value: string | Uint8Array, lease = 0): void {
+    const bytes = typeof value === 'string' ? Buffer.from(value) : value;
+    const before = this.before(key);
+    this.set({ key, before, after: this.space.recordOfPut(keyBytes(key), bytes, before, lease) });
+  }
+
+  delete(key: string): void {
+    this.set({ key, before: this.before(key), after: null });
+  }
+
+  /** Changes nothing but the numbers of a key, so that watchers look at it again. */
+  touch(key: string): void {
+    const change = this.changes.get(key);
+    const record = change === undefined ? this.space.lookup(key) : change.after;
+    if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));
+  }
+
+  private before(key: string): Change['before'] {
+    const change = this.changes.get(key);
+    return change === undefined ? this.space.before(key) : change.before;
+  }
+
+  /** A key that comes and goes within the revision does not change. */
+  private set(change: Change): void {
+    if (change.before === null && change.after === null) this.changes.delete(change.key);
+    else this.changes.set(change.key, change);
+    const queue = this.table.note(change.key, change.after);
+    if (queue !== null) this.queues.add(queue);
+  }
+}

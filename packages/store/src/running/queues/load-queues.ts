@@ -1,0 +1,28 @@
+/** Makes the table of queues of the keys on disk. */
+import type { Done } from '@kvd/replica';
+import { keyBytes, keyText } from '../../bytes/bytes.js';
+import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
+import { checkRecord } from '../state/kv-record.js';
+import { generationPrefix, kvKey, stateKey, userKey } from '../state/state-records.js';
+import { completed } from '../state/values-apart.js';
+import { QUEUES, queueKeyOf, QueueTable } from './queue-table.js';
+import { prefixEnd } from '@kvd/protocol';
+
+/** Errors: StoreError damaged, or the disk's. */
+export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
+  const table = new QueueTable();
+  const prefix = generationPrefix(generation);
+  const from = kvKey(prefix, QUEUES);
+  forEachPair(
+    store.range({ gte: from, lt: Buffer.from(prefixEnd(from)) }),
+    ([diskKey, record]) => {
+      const key = userKey(diskKey);
+      const text = keyText(key);
+      // The table says nothing of what the jobs are.
+      if (queueKeyOf(text)?.kind === 'job') return;
+      const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
+      table.note(text, completed(keyBytes(text), checkRecord(key, record), read));
+    },
+    (error) => done(error, table),
+  );
+}

@@ -1,0 +1,62 @@
+/** Texts in order. Adding and removing costs little among a hundred thousand, because they lie in short lists. */
+import { placeIn } from '../../bytes/bytes.js';
+
+const LIST_MAX = 1_024;
+
+export class SortedTexts {
+  size = 0;
+  /** No list is empty. All texts of a list come before those of the next one. */
+  private readonly lists: string[][] = [];
+
+  get first(): string | undefined {
+    return this.lists[0]?.[0];
+  }
+
+  /** Does nothing if the text is there. */
+  add(text: string): void {
+    const at = Math.min(this.listOf(text), Math.max(0, this.lists.length - 1));
+    const list = (this.lists[at] ??= []);
+    const place = placeIn(list, text);
+    if (list[place] === text) return;
+    list.splice(place, 0, text);
+    this.size += 1;
+    if (list.length > LIST_MAX) this.lists.splice(at + 1, 0, list.splice(LIST_MAX / 2));
+  }
+
+  delete(text: string): void {
+    const at = this.listOf(text);
+    const list = this.lists[at];
+    if (list === undefined) return;
+    const place = placeIn(list, text);
+    if (list[place] !== text) return;
+    list.splice(place, 1);
+    this.size -= 1;
+    if (list.length === 0) this.lists.splice(at, 1);
+  }
+
+  /** The texts that are not below `text`, in order. They must not change meanwhile. */
+  *from(text: string): Generator<string, void, void> {
+    const first = this.listOf(text);
+    for (let at = first; at < this.lists.length; at += 1) {
+      const list = this.lists[at] as string[];
+      for (let i = at === first ? placeIn(list, text) : 0; i < list.length; i += 1) yield list[i] as string;
+    }
+  }
+
+  /** The first text that begins so. */
+  firstWith(beginning: string): string | undefined {
+    const [found] = this.from(beginning);
+    return found?.startsWith(beginning) === true ? found : undefined;
+  }
+
+  /** The index of the first list whose last text is not below `text`. */
+  private listOf(text: string): number {
+    let [low, high] = [0, this.lists.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((this.lists[middle]?.at(-1) as string) < text) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}

@@ -1,0 +1,57 @@
+/** What a flush writes: the state at the end of a slot, as operations in pages. */
+import type { Revision } from '@kvd/protocol';
+import type { StoreOp } from '../../database/ordered-store.js';
+import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
+import { storedOf } from './kv-record.js';
+import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
+import { hasNewValue, valueOp } from './values-apart.js';
+import type { Layer, WriteBack } from './write-back.js';
+
+/** Operations that are made in one turn: a fraction of a millisecond. */
+const PAGE_OPS = 256;
+
+export interface FrozenState {
+  /** Without the kept history, which is known only when the flush is written. */
+  readonly head: StateHead;
+  readonly layer: Layer;
+  readonly history: HistoryLayer;
+  /** Operations on logical keys. */
+  readonly tables: readonly Iterable<StoreOp>[];
+}
+
+/** Makes the operations of a flush, except for the head. `flushed` is the revision on disk. */
+export function* operationsOf(
+  { head, layer, tables }: FrozenState,
+  history: HistoryRecords,
+  flushed: Revision,
+  writeBack: WriteBack,
+): Generator<StoreOp> {
+  const { generation } = head;
+  const prefix = generationPrefix(generation);
+  for (const [key, record] of layer.changed()) {
+    writeBack.written(key, record);
+    yield { key: kvKey(prefix, key), value: record === null ? null : storedOf(record) };
+    if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
+  }
+  for (const key of layer.swept()) {
+    writeBack.erased(key);
+    yield { key: kvKey(prefix, key), value: null };
+  }
+  for (const table of tables) for (const op of table) yield onDisk(generation, op);
+  for (const op of history.make()) yield onDisk(generation, op);
+}
+
+function onDisk(generation: number, { key, value }: StoreOp): StoreOp {
+  return { key: stateKey(generation, key), value };
+}
+
+export function* inPages(ops: Iterable<StoreOp>): Generator<readonly StoreOp[]> {
+  let page: StoreOp[] = [];
+  for (const op of ops) {
+    page.push(op);
+    if (page.length < PAGE_OPS) continue;
+    yield page;
+    page = [];
+  }
+  if (page.length > 0) yield page;
+}

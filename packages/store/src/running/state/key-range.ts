@@ -1,0 +1,19 @@
+/** Ranges of user keys, in memory and on disk. */
+import type { KeyRange } from '../../database/ordered-store.js';
+import { generationPrefix, KIND_KEY, kvKey } from './state-records.js';
+
+/** Keys k, as text, with from <= k < to. An empty `to` means no upper bound. */
+export interface TextRange {
+  readonly from: string;
+  readonly to: string;
+}
+
+export function isIn(key: string, { from, to }: TextRange): boolean {
+  return key >= from && (to === '' || key < to);
+}
+
+export function diskRange(generation: number, { from, to }: TextRange): KeyRange {
+  const prefix = generationPrefix(generation);
+  const end = Buffer.concat([prefix, Buffer.of(KIND_KEY + 1)]);
+  return { gte: kvKey(prefix, from), lt: to === '' ? end : kvKey(prefix, to) };
+}

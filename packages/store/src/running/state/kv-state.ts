@@ -1,0 +1,642 @@
+/**
+ * The key-value state machine. Slots are applied in memory (apply/model.ts); this class decides when changes
+ * are written to the disk, and loads them again.
+ *
+ * The disk moves from the end of one slot to the end of a later one, in one synced batch, or to a snapshot.
+ * It must never hold a part of a slot, and nothing may be applied after an apply that failed half way.
+ */
+import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
+import {
+  type AuthReport,
+  type ClusterMs,
+  type CommandResult,
+  type Entry,
+  type GetRequest,
+  type HistoryPage,
+  KvdError,
+  type JobsPage,
+  type JobsRequest,
+  type JournalPage,
+  type JournalRequest,
+  type JournalsPage,
+  type JournalsRequest,
+  type LeaseId,
+  type LeasesPage,
+  type LeasesRequest,
+  type Need,
+  type Refusal,
+  type Revision,
+  type RevisionAt,
+  type RevisionAtRequest,
+  type ScanPage,
+  type ScanRequest,
+  type TokenId,
+} from '@kvd/protocol';
+import type {
+  Done,
+  HistoryBackQuery,
+  HistoryMarks,
+  HistoryQuery,
+  LeaderBallot,
+  Moment,
+  QueuesToTend,
+  Rights,
+  SnapshotInstaller,
+  SnapshotReader,
+  StateMachine,
+  Surplus,
+  TakenRevision,
+} from '@kvd/replica';
+import { decode, mayHoldRanges, rangesOf } from '../apply/batches.js';
+import { StateModel } from '../apply/model.js';
+import { journalsPage } from '../apply/journals-page.js';
+import { Preparation } from '../apply/preparation.js';
+import type { RightsTable } from '../apply/rights.js';
+import { keyText } from '../../bytes/bytes.js';
+import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
+import { SerialQueue } from '../../database/serial-queue.js';
+import { asStoreError, StoreError } from '../../errors.js';
+import { compactPage, programsThrough } from '../history/compactor.js';
+import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
+import { historyPageBack } from '../history/history-back.js';
+import { entryAt, historyPage, NEAR_EVENTS } from '../history/history-reader.js';
+import { scanState } from '../history/scan.js';
+import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
+import { journalPage } from '../history/journal-page.js';
+import { NO_REVISION, revisionAt } from '../history/revision-at.js';
+import { loadQueues } from '../queues/load-queues.js';
+import { jobsPage } from '../queues/jobs-page.js';
+import { type FrozenState, inPages, operationsOf } from './frozen-state.js';
+import { discardGenerations } from './generations.js';
+import { type InstallTarget, StateInstaller } from './installer.js';
+import { entryOf } from './kv-record.js';
+import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
+import { type SnapshotExtent, StateSnapshot } from './snapshot.js';
+import { type LoadedState, loadState, type StateRecords, scrubState } from './state-loader.js';
+import {
+  flushKey,
+  MARKERS_KEPT,
+  type Retention,
+  STATE_HEAD_KEY,
+  type StateHead,
+  sealFlush,
+  sealStateHead,
+} from './state-records.js';
+
+const REPLACED = 'the state was replaced during the read, which must begin again';
+
+export class KvState implements StateMachine {
+  durableThrough: Slot;
+  private readonly store: OrderedStore;
+  private readonly options: KvStateOptions;
+  private readonly queue = new SerialQueue();
+  private readonly preparation = new Preparation();
+  private model: StateModel;
+  /** Number of the last flush written. */
+  private flush: number;
+  private lastGeneration: number;
+  /** The head that was written last. */
+  private diskHead: StateHead;
+  private compacting = false;
+  /** Up to these revisions there is nothing to remove from the disk: of all keys, and of those of programs. */
+  private compacted = NOT_COMPACTED;
+  private watched = false;
+  private frozen: FrozenState | null = null;
+  /** Why nothing can be flushed before a reload. */
+  private poison: Error | null = null;
+  /** Why nothing can be applied or flushed before a reload: memory may hold a part of a slot. */
+  private broken: Error | null = null;
+  /** Increased when the whole state is replaced. An install that began before is void. */
+  private epoch = 0;
+
+  constructor(store: OrderedStore, loaded: LoadedState, options: KvStateOptions = DEFAULT_STATE_OPTIONS) {
+    this.store = store;
+    this.options = options;
+    this.model = new StateModel(store, loaded, options);
+    this.flush = loaded.flush;
+    this.lastGeneration = loaded.lastGeneration;
+    this.diskHead = loaded.head;
+    this.durableThrough = loaded.head.appliedThrough;
+    this.discardOthers();
+  }
+
+  get compactRevision(): Revision {
+    return this.model.compactRevision;
+  }
+
+  compactRevisionOf({ from, to }: { readonly from: Uint8Array; readonly to: Uint8Array }): Revision {
+    return this.model.compactRevisionOf({ from: keyText(from), to: keyText(to) });
+  }
+
+  get marks(): HistoryMarks {
+    const { others, programs } = this.model.space.meters;
+    return { others: others.marks, programs: programs.marks };
+  }
+
+  get retention(): Retention {
+    return this.model.retention;
+  }
+
+  get appliedThrough(): Slot {
+    return this.model.appliedThrough;
+  }
+
+  get revision(): Revision {
+    return this.model.revision;
+  }
+
+  get clusterMs(): ClusterMs {
+    return this.model.clusterMs;
+  }
+
+  get leader(): LeaderBallot {
+    return this.model.leader;
+  }
+
+  get stateHash(): string {
+    return this.model.runningHash.toString();
+  }
+
+  /** How many keys there are now. */
+  get keys(): number {
+    return this.model.space.keys;
+  }
+
+  /** The slot, revision and hash of the state on disk. */
+  get durable(): { readonly slot: Slot; readonly revision: Revision; readonly stateHash: string } {
+    const { appliedThrough: slot, revision, runningHash } = this.diskHead;
+    return { slot, revision, stateHash: runningHash.toString() };
+  }
+
+  /** Hash of the contents at appliedThrough, independent of their order, 16 hex digits. */
+  get contentHash(): string {
+    return this.model.contentHash().toString();
+  }
+
+  get configurations(): readonly ConfigurationAt[] {
+    return this.model.configurations;
+  }
+
+  get dirtyKeys(): number {
+    const { space, sessions, idempotency, leases, rights, journals } = this.model;
+    let size = Math.max(space.writeBack.dirtyKeys, space.history.size);
+    for (const { dirtySize } of [sessions, idempotency, leases, rights, journals]) size += dirtySize;
+    return size;
+  }
+
+  get dirtyBytes(): number {
+    return this.model.space.writeBack.activeBytes;
+  }
+
+  prepare(value: Value, done: Done<void>): boolean {
+    return this.preparation.prepare(this.store, this.model, value, done);
+  }
+
+  readsRanges(command: Uint8Array): boolean {
+    return mayHoldRanges(command) && rangesOf(decode(command)).length > 0;
+  }
+
+  foresee(command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
+    this.preparation.foresee(this.store, this.model, command, done);
+  }
+
+  /** @param lastRevision leaves out the commands after the one that made this revision. Replicas never do. */
+  apply(slot: Slot, value: Value, lastRevision?: Revision): readonly CommandResult[] {
+    if (slot !== this.appliedThrough + 1)
+      throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
+    if (this.broken !== null) throw this.broken;
+    const { batch, ranges } = this.preparation.take(value);
+    try {
+      return this.model.apply(slot, value, batch, ranges, lastRevision);
+    } catch (error) {
+      // A record is damaged. The slot may be applied in part, so it must not be flushed.
+      this.broken = asStoreError(error);
+      throw error;
+    }
+  }
+
+  get(key: Uint8Array): Entry | null {
+    const record = this.model.space.lookup(keyText(key));
+    return record === null ? null : entryOf(key, record);
+  }
+
+  getAt({ key, revision }: GetRequest, done: Done<Entry | null>): void {
+    entryAt(this.store, this.model, key, revision, this.ofThisState(done));
+  }
+
+  scan(request: ScanRequest, done: Done<ScanPage>): void {
+    scanState(this.store, this.model, request, this.ofThisState(done), this.options.countedKeys);
+  }
+
+  /** Hashes all keys with their values. */
+  hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
+    const { epoch } = this;
+    hashKeys(this.store, this.model, query, (error, found) => {
+      // If the state was replaced during the read, the hash may cover a part of each.
+      done(epoch === this.epoch ? error : new KvdError('KVD_UNAVAILABLE', REPLACED), found);
+    });
+  }
+
+  history(query: HistoryQuery, done: Done<HistoryPage>): void {
+    const { nearEvents = NEAR_EVENTS } = this.options;
+    historyPage(this.store, this.model, query, nearEvents, this.ofThisState(done));
+  }
+
+  historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
+    const { nearEvents = NEAR_EVENTS } = this.options;
+    historyPageBack(this.store, this.model, query, nearEvents, this.ofThisState(done));
+  }
+
+  revisionAt(request: RevisionAtRequest, now: Moment, done: Done<RevisionAt>): void {
+    const { epoch } = this;
+    revisionAt(this.store, this.model, request, now).then(
+      (found) => done(epoch === this.epoch ? null : new KvdError('KVD_UNAVAILABLE', REPLACED), found),
+      (error: Error) => this.ofThisState(done)(error, NO_REVISION),
+    );
+  }
+
+  leases({ lease, after }: LeasesRequest): LeasesPage {
+    return this.model.leases.page(lease, after, this.model.clusterMs, this.model.revision);
+  }
+
+  journal(request: JournalRequest, done: Done<JournalPage>): void {
+    journalPage(this.store, this.model, request, this.ofThisState(done));
+  }
+
+  journals(request: JournalsRequest): JournalsPage {
+    return journalsPage(this.model.journals, request, this.revision);
+  }
+
+  jobs(request: JobsRequest): JobsPage | null {
+    return jobsPage(this.model, request);
+  }
+
+  /** The jobs that requests wait for, by newsOf(). */
+  takeJobNews(isWanted: boolean): Iterable<string> | null {
+    const { queues } = this.model;
+    const { news } = queues;
+    if ((news?.size ?? 0) > 0 || isWanted !== (news !== null)) queues.news = isWanted ? new Set() : null;
+    return news;
+  }
+
+  queuesToTend(moment: Moment): QueuesToTend {
+    return this.model.queues.toTend(moment);
+  }
+
+  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus> {
+    return this.model.journals.surplus(nowMs, prefixes);
+  }
+
+  get rights(): Rights {
+    return this.model.rights;
+  }
+
+  /** The passwords, and the keys by which logins are checked. */
+  get logins(): Pick<RightsTable, 'loginKeys' | 'passwordOf'> {
+    return this.model.rights;
+  }
+
+  refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null {
+    return this.model.judge.refusalOf(needs, token, wallMs);
+  }
+
+  auth(token: TokenId, wallMs: number, list: boolean): AuthReport {
+    return this.model.report(token, wallMs, list);
+  }
+
+  get hasLeases(): boolean {
+    return this.model.leases.size > 0;
+  }
+
+  dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[] {
+    return this.model.leases.due(nowMs, max);
+  }
+
+  watchRevisions(wanted: boolean): void {
+    this.watched = wanted;
+    this.model.space.watchRevisions(wanted);
+  }
+
+  takeRevisions(): readonly TakenRevision[] {
+    return this.model.space.takeRevisions();
+  }
+
+  freeze(): Slot {
+    if (this.frozen === null && this.broken === null) {
+      const { space } = this.model;
+      const head = this.model.head(this.diskHead);
+      const layer = space.writeBack.freeze();
+      this.preparation.onFreeze(space.writeBack.active);
+      const history = space.history.freeze();
+      const number = this.flush + 1;
+      const tables = [
+        this.model.idempotency.takeChanges(number),
+        this.model.sessions.takeChanges(number),
+        this.model.leases.takeChanges(number),
+        this.model.rights.takeChanges(number),
+        this.model.journals.takeChanges(number),
+      ];
+      this.frozen = { head, layer, history, tables };
+    }
+    return this.frozen?.head.appliedThrough ?? this.durableThrough;
+  }
+
+  writeFrozen(done: Done<void>): void {
+    this.queue.run((release) => {
+      this.flushFrozen((error) => {
+        release();
+        if (error === null) this.compactMore();
+        done(error, undefined);
+      });
+    });
+  }
+
+  openSnapshot(done: Done<SnapshotReader>): void {
+    this.openDurable('all', (error, snapshot) => done(error, snapshot ?? NO_SNAPSHOT));
+  }
+
+  /** Flushes the state and opens a reader of it. For a state without a log, as in a recovery. */
+  openFlushed(extent: SnapshotExtent, done: Done<SnapshotReader>): void {
+    this.queue.run((release) => {
+      const open = (): void => {
+        release();
+        try {
+          done(null, new StateSnapshot(this.store, extent));
+        } catch (error) {
+          done(asStoreError(error), NO_SNAPSHOT);
+        }
+      };
+      this.flushFrozen((error) => {
+        if (error === null && this.appliedThrough === this.durableThrough) return open();
+        if (error === null) this.freeze();
+        this.flushFrozen((failure) => {
+          if (failure === null) return open();
+          release();
+          done(failure, NO_SNAPSHOT);
+        });
+      });
+    });
+  }
+
+  /**
+   * Opens a reader of the state on disk. It does not flush: a flush could put the state ahead of its log.
+   * What was applied lately is missing (see durableThrough).
+   */
+  openDurable(extent: SnapshotExtent, done: Done<StateSnapshot | null>): void {
+    this.queue.run((release) => {
+      let snapshot: StateSnapshot | null = null;
+      let failure: Error | null = this.broken ?? this.poison;
+      try {
+        if (failure === null) snapshot = new StateSnapshot(this.store, extent);
+      } catch (error) {
+        failure = asStoreError(error);
+      }
+      release();
+      this.store.defer(() => done(failure, snapshot));
+    });
+  }
+
+  createInstaller(): SnapshotInstaller {
+    this.lastGeneration += 1;
+    const { epoch } = this;
+    const target: InstallTarget = {
+      store: this.store,
+      commit: (head, records, done) => this.commit(epoch, head, records, done),
+      discard: (generation: number) => discardGenerations(this.store, generation, generation),
+    };
+    return new StateInstaller(target, this.lastGeneration);
+  }
+
+  /**
+   * Reads the whole state on disk, page by page, and compares it with its content hash. Errors: StoreError
+   * damaged; the state must then be replaced by a snapshot, or dropped.
+   */
+  scrub(done: Done<void>): void {
+    scrubState(this.store, done);
+  }
+
+  reload(done: Done<void>): void {
+    this.queue.run((release) => {
+      const fail = (error: Error): void => {
+        this.poison = error;
+        release();
+        done(error, undefined);
+      };
+      this.store.close((error) => {
+        if (error !== null) return fail(error);
+        this.store.open((failure) => {
+          const damage = failure instanceof StoreError && failure.kind === 'damaged' ? failure : null;
+          if (failure !== damage) return fail(failure as Error);
+          // The database is open, but its state is damaged. Only an install, which replaces all of it, may
+          // write.
+          this.poison = null;
+          const end = (error: Error | null, loaded: LoadedState | null): void => {
+            if (loaded !== null) this.adopt(loaded);
+            else this.broken = error;
+            release();
+            done(error, undefined);
+          };
+          if (damage === null) loadState(this.store, end);
+          else end(damage, null);
+        });
+      });
+    });
+  }
+
+  close(done: Done<void>): void {
+    this.queue.run((release) => {
+      this.poison ??= new StoreError('closed', 'the state is closed');
+      this.store.close((error) => {
+        release();
+        done(error, undefined);
+      });
+    });
+  }
+
+  /** If the state was replaced during a read, missing records were removed and are not damaged. */
+  private ofThisState<T>(done: Done<T>): Done<T> {
+    const { epoch } = this;
+    return (error, result) => {
+      const isReplaced = error instanceof StoreError && epoch !== this.epoch;
+      done(isReplaced ? new KvdError('KVD_UNAVAILABLE', REPLACED) : error, result);
+    };
+  }
+
+  private adopt(loaded: LoadedState): void {
+    this.model = new StateModel(this.store, loaded, this.options);
+    this.preparation.clear();
+    this.model.space.watchRevisions(this.watched);
+    this.diskHead = loaded.head;
+    this.compacting = false;
+    this.compacted = NOT_COMPACTED;
+    this.flush = loaded.flush;
+    this.lastGeneration = Math.max(loaded.lastGeneration, this.lastGeneration);
+    this.durableThrough = loaded.head.appliedThrough;
+    this.frozen = null;
+    this.poison = null;
+    this.broken = null;
+    this.epoch += 1;
+    this.discardOthers();
+  }
+
+  /** Writes what was frozen. Must run in the queue. Calls back later, also when there is nothing to write. */
+  private flushFrozen(done: (error: Error | null) => void): void {
+    const { frozen } = this;
+    const poison = this.broken ?? this.poison;
+    if (frozen === null || poison !== null) {
+      this.store.defer(() => done(poison));
+      return;
+    }
+    const flushed = this.diskHead.revision;
+    const { keepsHistory = true } = this.options;
+    const past = keepsHistory ? frozen.history : new HistoryLayer();
+    const history = new HistoryRecords(past, this.flush + 1, flushed, this.model.spans);
+    const headAfter = (): StateHead => {
+      const { kept, programsFrom } = this.diskHead;
+      const hash = kept.hash.clone();
+      hash.add(history.hash);
+      return { ...frozen.head, programsFrom, kept: { ...kept, records: kept.records + history.count, hash } };
+    };
+    const ops = operationsOf(frozen, history, flushed, this.model.space.writeBack);
+    this.writePages(inPages(ops), headAfter, (error) => {
+      if (error === null) {
+        this.model.space.writeBack.thaw();
+        this.model.space.history.thaw();
+        this.durableThrough = frozen.head.appliedThrough;
+        this.frozen = null;
+      }
+      done(error);
+    });
+  }
+
+  private writeHead(head: StateHead, ops: readonly StoreOp[], done: (error: Error | null) => void): void {
+    this.writePages([ops], () => head, done);
+  }
+
+  /**
+   * Writes one synced batch: `pages`, then the head, which is known only after the pages were made, and the
+   * marker of the flush. Must run in the queue, so that nothing changes while the pages are made.
+   */
+  private writePages(
+    pages: Iterable<readonly StoreOp[]>,
+    headAfter: () => StateHead,
+    done: (error: Error | null) => void,
+  ): void {
+    const number = this.flush + 1;
+    let head = this.diskHead;
+    function* all(): Generator<readonly StoreOp[]> {
+      let records = 1;
+      for (const page of pages) {
+        records += page.length;
+        yield page;
+      }
+      head = headAfter();
+      const last: StoreOp[] = [
+        { key: STATE_HEAD_KEY, value: sealStateHead(number, head) },
+        { key: flushKey(number), value: sealFlush(number, head.appliedThrough, records) },
+      ];
+      if (number > MARKERS_KEPT) last.push({ key: flushKey(number - MARKERS_KEPT), value: null });
+      yield last;
+    }
+    this.store.batchOf(all(), (error) => {
+      if (error === null) {
+        this.flush = number;
+        this.diskHead = head;
+      } else this.poison = asStoreError(error);
+      done(this.poison);
+    });
+  }
+
+  /** Makes the installed generation the state, in one batch. The old generation is removed later. (S10) */
+  private commit(epoch: number, head: StateHead, records: StateRecords, done: Done<void>): void {
+    this.queue.run((release) => {
+      const overtaken =
+        epoch === this.epoch
+          ? null
+          : new StoreError('closed', 'the state was replaced during the installation');
+      const failure = overtaken ?? this.poison;
+      if (failure !== null) {
+        this.store.defer(() => {
+          release();
+          done(failure, undefined);
+        });
+        return;
+      }
+      this.writeHead(head, [], (error) => {
+        const end = (failure: Error | null): void => {
+          release();
+          done(failure, undefined);
+        };
+        if (error !== null) return end(error);
+        loadQueues(this.store, head.generation, (damage, queues) => {
+          const { sessions, idempotency, leases, rights, journals } = records;
+          const tables = { sessions, idempotency, leases, rights, journals, queues };
+          if (damage === null)
+            this.adopt({ head, flush: this.flush, ...tables, lastGeneration: head.generation });
+          else this.broken = damage;
+          end(damage);
+        });
+      });
+    });
+  }
+
+  /**
+   * Removes compacted history from the disk, one page at a time, each in a batch of its own between flushes.
+   * Goes by the compact revisions on disk, not by those that were applied and are not flushed yet.
+   */
+  private compactMore(): void {
+    const { all, programs } = this.compacted;
+    const isDone = all === this.diskHead.compactRevision && programs === programsThrough(this.diskHead);
+    if (this.compacting || isDone) return;
+    this.compacting = true;
+    const { epoch } = this;
+    this.queue.run((release) => {
+      const end = (error: Error | null): void => {
+        release();
+        if (epoch !== this.epoch) return;
+        this.compacting = false;
+        if (error instanceof StoreError && error.kind === 'damaged') this.broken = error;
+        if (error === null) this.compactMore();
+      };
+      const refused =
+        epoch === this.epoch ? (this.broken ?? this.poison) : new StoreError('closed', 'replaced');
+      if (refused !== null) return this.store.defer(() => end(refused));
+      const head = this.diskHead;
+      const ofPrograms = this.compacted.all === head.compactRevision;
+      const write = { flush: this.flush + 1, ofPrograms };
+      compactPage(this.store, head, this.model.spans, write, (error, page) => {
+        if (error !== null || epoch !== this.epoch) return end(error ?? new StoreError('closed', 'replaced'));
+        if (page.isLast)
+          this.compacted = ofPrograms
+            ? { ...this.compacted, programs: programsThrough(head) }
+            : { ...this.compacted, all: head.compactRevision };
+        const after = { ...head, ...page.head };
+        if (page.ops.length > 0) return this.writeHead(after, page.ops, end);
+        // The next write tells the disk.
+        this.diskHead = after;
+        // Under load this waits for a later round, because it is faster in large portions.
+        if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
+        end(null);
+      });
+    });
+  }
+
+  /** Removes generations that an install replaced or left behind. */
+  private discardOthers(): void {
+    const { generation } = this.model;
+    discardGenerations(this.store, 0, generation - 1);
+    // Higher generations belong to installs that ended early, or that an install since has made void (epoch).
+    discardGenerations(this.store, generation + 1, this.lastGeneration);
+  }
+}
+
+const NOT_COMPACTED = { all: -1, programs: -1 };
+
+/** The result of an openSnapshot that failed. */
+const NO_SNAPSHOT: SnapshotReader = {
+  slot: 0,
+  configurations: [],
+  next: (_bytesMax, done) =>
+    queueMicrotask(() => done(new StoreError('closed', 'there is no snapshot'), null)),
+  close: () => {},
+};

@@ -1,0 +1,474 @@
+/**
+ * The two databases of a state as one store with atomic batches: one holds the records, the other the values
+ * that are stored apart (kv-record.ts).
+ *
+ * Why two: LevelDB writes its memory table out as one table. If it held records and values, that table would
+ *   overlap with every other one, and the next compaction would write all of them again. Values alone come in
+ *   the order of their keys. Their tables overlap with nothing and are only moved down the levels. With
+ *   values of 10 KB that gives a fifth more puts a second.
+ *
+ * Rule: the records decide. New values are synced before the records of their batch. A value that a batch
+ *   removes is only marked as outdated (`O`) among the records, and deleted with a later batch.
+ * Why safe: every stub that can be read has its value, whatever a crash leaves. A crash can only leave values
+ *   that no record refers to. Each of these is marked as outdated, or has a higher revision than the head,
+ *   because its flush did not end. Ranges that end at the head's revision show neither. Outdated values are
+ *   deleted before a value is written under their key. Values of an interrupted flush are deleted before
+ *   anything is written, because the next head may have their revision.
+ *
+ * If the disk loses synced values: the records name the value written last (`L`), so a missing end is noticed
+ * at start. Other losses are noticed when the value is read, and by the scrub.
+ *
+ * The room of deleted values must be reclaimed (reclaimer.ts).
+ */
+import type { Done } from '@kvd/replica';
+import { keyAfter, keyText, readU53 } from '../../bytes/bytes.js';
+import { nameOf, seal, sealNumbered, unseal } from '../../bytes/sealed.js';
+import { MemoryContent, MemoryStore } from '../../database/memory-store.js';
+import {
+  type CompactableStore,
+  forEachPair,
+  type KeyRange,
+  type OrderedStore,
+  type RangeReader,
+  type StoreBatch,
+  type StoreOp,
+  writePages,
+} from '../../database/ordered-store.js';
+import { Reclaimer } from '../../database/reclaimer.js';
+import { SerialQueue } from '../../database/serial-queue.js';
+import { asStoreError, damaged, StoreError } from '../../errors.js';
+import { asPromise } from '../../as-promise.js';
+import { StateReader } from './state-reader.js';
+import {
+  ALL_VALUES,
+  bytesOfOutdated,
+  DEAD_BYTES_KEY,
+  generationOf,
+  isKeyRecord,
+  isValueKey,
+  LAST_VALUE_KEY,
+  OUTDATED_VALUES,
+  outdatedKey,
+  STATE_HEAD_KEY,
+  type StateHead,
+  unsealStateHead,
+  valueOfOutdated,
+  valuesBeyond,
+} from './state-records.js';
+
+/** Opens the two databases of a state. */
+export interface StateDatabases {
+  openRecords(): Promise<OrderedStore>;
+  /** @throws StoreError if there is none and `create` is false */
+  openValues(create: boolean): Promise<CompactableStore>;
+  /** True if there is a database of values. */
+  hasValues(): boolean;
+  /** True if a database of values may be created. The verification creates none. */
+  readonly mayCreate: boolean;
+  /** True if each page of a large batch is made in a turn of its own. */
+  readonly paced: boolean;
+  /**
+   * Outdated values are deleted all at once when there are more than this, or when they take much room.
+   * Each time makes LevelDB write a table that overlaps with others.
+   */
+  readonly outdatedMax: number;
+  /** Deleted values may take this much room on disk, plus half of what the others take. */
+  readonly deadBytesMax: number;
+}
+
+/** A value that no record refers to. */
+interface Outdated {
+  readonly key: Buffer;
+  readonly bytes: number;
+}
+
+const NOTHING = Buffer.alloc(0);
+const VALUES_PER_TURN = 256;
+/** Outdated values may take this much room before they are deleted. */
+const OUTDATED_BYTES_MAX = 64 * 1024 * 1024;
+
+export class StateStore implements OrderedStore {
+  private readonly batches = new SerialQueue();
+  /** Outdated values, by disk key as text, and their size. */
+  private outdated = new Map<string, Outdated>();
+  private outdatedBytes = 0;
+  /** True if an interrupted flush left values. The records do not mark those as outdated. */
+  private hasUnfinished = false;
+  /** Key of the value written last; empty if it was removed, null if there never was one. */
+  private last: Buffer | null = null;
+  /** True if it could not be read. The next batch then writes it again. */
+  private isLastUnknown = false;
+  /** Room taken by deleted values, and the highest key deleted by this process. */
+  private deadBytes = 0;
+  private deadThrough: Buffer | null = null;
+  private readonly reclaimer: Reclaimer;
+  /** False if no record has its value in the values' database. */
+  private hasValues = false;
+  /** True if there may be values among the records, as in older directories (identity-file.ts). */
+  private hasOldValues = false;
+  /** The first failure of a write since the databases were opened. */
+  private failure: Error | null = null;
+
+  private constructor(
+    private readonly records: OrderedStore,
+    private readonly values: CompactableStore,
+    private readonly options: Pick<StateDatabases, 'paced' | 'outdatedMax' | 'deadBytesMax'>,
+  ) {
+    this.reclaimer = new Reclaimer(values);
+  }
+
+  /** @throws StoreError: locked, damaged or io */
+  static async open(databases: StateDatabases): Promise<StateStore> {
+    const records = await databases.openRecords();
+    let values: CompactableStore | null = null;
+    try {
+      values = await openValues(databases, records.get(LAST_VALUE_KEY) !== undefined);
+      const store = new StateStore(records, values, databases);
+      await asPromise<void>((done) => store.load(done));
+      return store;
+    } catch (error) {
+      for (const store of [records, values])
+        await new Promise<void>((resolve) => closeOf(store, () => resolve()));
+      throw asStoreError(error);
+    }
+  }
+
+  get(key: Buffer): Buffer | undefined {
+    if (!isValueKey(key)) return this.records.get(key);
+    return this.values.get(key) ?? (this.hasOldValues ? this.records.get(key) : undefined);
+  }
+
+  /** Ranges of values must come after those of records, and forwards. */
+  range(...ranges: readonly KeyRange[]): RangeReader {
+    const ofValues = ranges.filter(({ gte }) => isValueKey(gte));
+    if (ofValues.length === 0) {
+      // Both readers are made in the same turn, so for every stub that the first shows, the second has the
+      // value.
+      const values = this.hasValues ? this.values.range() : null;
+      const isOfKeys = ranges.every(({ gte }) => isKeyRecord(gte));
+      return new StateReader(this.records.range(...ranges), values, this.hasOldValues, isOfKeys);
+    }
+    if (ofValues.some(({ reverse }) => reverse)) throw new Error('values are read forwards');
+    const ofRecords = ranges.filter((range) => this.hasOldValues || !isValueKey(range.gte));
+    const records = this.records.range(...ofRecords, OUTDATED_VALUES);
+    return new StateReader(records, this.values.range(...ofValues), this.hasOldValues);
+  }
+
+  batch(ops: readonly StoreOp[], done: Done<void>): void {
+    this.batchOf([ops], done);
+  }
+
+  begin(): StoreBatch {
+    const batch = new Gathered(this.records.begin(), this.hasOldValues);
+    return {
+      add: (ops) => batch.add(ops),
+      write: (done) => this.write(batch, done),
+      drop: () => batch.records.drop(),
+    };
+  }
+
+  batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+    writePages(this, pages, this.options.paced, done);
+  }
+
+  /** Deletes the outdated values now, because no other batch may come for long. */
+  sweep(): void {
+    if (this.outdated.size === 0) return;
+    let batch: Gathered;
+    try {
+      batch = new Gathered(this.records.begin(), this.hasOldValues);
+    } catch {
+      // The store is closed. The next start deletes them.
+      return;
+    }
+    // A failure is reported to the next write.
+    this.write(batch, () => {}, true);
+  }
+
+  defer(task: () => void): void {
+    this.records.defer(task);
+  }
+
+  /**
+   * Errors: also StoreError damaged. If the databases only contradict each other, both are open afterwards,
+   * and an install may replace their content.
+   */
+  open(done: Done<void>): void {
+    this.batches.run((release) => {
+      const end = (error: Error | null): void => {
+        release();
+        done(error, undefined);
+      };
+      // The database cannot be opened. An install would not help, because it could not write either.
+      const refused = (error: Error): void => {
+        this.failure = new StoreError('io', error.message);
+        end(this.failure);
+      };
+      this.records.open((error) => {
+        if (error !== null) return refused(error);
+        this.values.open((failure) => {
+          if (failure !== null) return refused(failure);
+          this.failure = null;
+          this.load(end);
+        });
+      });
+    });
+  }
+
+  close(done: Done<void>): void {
+    this.reclaimer.stop();
+    this.batches.run((release) => {
+      closeOf(this.values, (failure) => {
+        this.records.close((error) => {
+          release();
+          done(error ?? failure, undefined);
+        });
+      });
+    });
+  }
+
+  /** Compares what the two databases say of each other. Errors: StoreError damaged, or the disk's. */
+  private load(done: Done<void>): void {
+    const { records, values } = this;
+    const outdated = new Map<string, Outdated>();
+    const note = (key: Buffer, bytes: number): void => {
+      outdated.set(keyText(key), { key, bytes });
+      this.outdatedBytes += bytes;
+    };
+    this.outdated = outdated;
+    this.outdatedBytes = 0;
+    // Until more is known, values may be in either database.
+    this.hasValues = true;
+    this.hasOldValues = true;
+    this.last = null;
+    this.isLastUnknown = true;
+    forEachPair(
+      records.range(OUTDATED_VALUES),
+      ([key, record]) => note(valueOfOutdated(key, record), bytesOfOutdated(key, record)),
+      (error) => {
+        if (error !== null) return done(error, undefined);
+        let unfinished: readonly KeyRange[];
+        try {
+          unfinished = this.unfinished();
+        } catch (thrown) {
+          return this.defer(() => done(asStoreError(thrown), undefined));
+        }
+        const noted = outdated.size;
+        forEachPair(
+          values.range(...unfinished),
+          ([key, record]) => note(key, record.length),
+          (failure) => {
+            if (failure !== null) return done(failure, undefined);
+            this.hasUnfinished = outdated.size > noted;
+            this.loadNotes(done);
+          },
+        );
+      },
+    );
+  }
+
+  /** The range of values that an interrupted flush may have left. */
+  private unfinished(): readonly KeyRange[] {
+    const head = this.head();
+    return head === null ? [] : [valuesBeyond(head)];
+  }
+
+  private head(): StateHead | null {
+    const record = this.records.get(STATE_HEAD_KEY);
+    return record === undefined ? null : unsealStateHead(record).head;
+  }
+
+  /** Reads the notes about values, and checks that the value written last is there. */
+  private loadNotes(done: Done<void>): void {
+    const { records, values } = this;
+    try {
+      const last = lastValueOf(records);
+      // A value of another generation was left by an install. It says nothing about this state.
+      const isOurs = last !== null && last.length > 0 && generationOf(last) === this.head()?.generation;
+      if (isOurs && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
+        throw damaged(`the value written last, ${nameOf(last)}, is missing`);
+      this.last = last;
+      this.isLastUnknown = false;
+      this.hasValues = last !== null || this.outdated.size > 0;
+      this.deadBytes = deadBytesOf(records);
+    } catch (error) {
+      return this.defer(() => done(asStoreError(error), undefined));
+    }
+    const old = records.range(ALL_VALUES);
+    old.next(1, (error, pairs) => {
+      old.close();
+      this.hasOldValues = pairs.length > 0;
+      done(error, undefined);
+    });
+  }
+
+  private write(batch: Gathered, done: Done<void>, mustSweep = false): void {
+    this.batches.run((release) => {
+      const end = (error: Error | null): void => {
+        this.failure ??= error;
+        release();
+        done(error, undefined);
+      };
+      const { added, records } = batch;
+      const { failure } = this;
+      if (failure !== null) {
+        records.drop();
+        return this.defer(() => end(failure));
+      }
+      // Values that are marked as outdated must also be deleted before one of them is written again: the mark
+      // would then be wrong.
+      const sweeps =
+        this.outdated.size > 0 &&
+        (mustSweep ||
+          this.hasUnfinished ||
+          this.outdated.size > this.options.outdatedMax ||
+          this.outdatedBytes > OUTDATED_BYTES_MAX ||
+          added.some(({ key }) => this.outdated.has(keyText(key))));
+      if (mustSweep && !sweeps) {
+        // Another batch has deleted the outdated values meanwhile.
+        records.drop();
+        return this.defer(() => end(null));
+      }
+      this.writeValues(added, sweeps, (error) => {
+        if (error !== null) {
+          records.drop();
+          return end(error);
+        }
+        this.writeRecords(batch, sweeps, end);
+      });
+    });
+  }
+
+  private writeValues(added: readonly StoreOp[], sweeps: boolean, done: (error: Error | null) => void): void {
+    if (added.length === 0 && !sweeps) return done(null);
+    // The values are on disk before the callback, so records may refer to them from now on.
+    this.hasValues = true;
+    const swept = sweeps ? [...this.outdated.values()].map(({ key }) => ({ key, value: null })) : [];
+    this.values.batchOf(inSlices([...swept, ...added]), done);
+  }
+
+  private writeRecords(batch: Gathered, sweeps: boolean, end: (error: Error | null) => void): void {
+    const { added, removed, records } = batch;
+    const notes: StoreOp[] = [];
+    const swept = sweeps ? [...this.outdated.values()] : [];
+    for (const { key } of swept) notes.push({ key: outdatedKey(key), value: null });
+    for (const value of removed) notes.push(noteOf(value));
+    const isSwept = sweeps && this.last !== null && this.outdated.has(keyText(this.last));
+    // The note stays even when the value is removed: it says that this state must not be opened without its
+    // values.
+    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? NOTHING : this.last);
+    if (last !== null && last !== this.last)
+      notes.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
+    const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
+    if (sweeps) {
+      const deadBytes = this.deadBytes + sweptBytes;
+      notes.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, NOTHING) });
+    }
+    try {
+      records.add(notes);
+    } catch (error) {
+      records.drop();
+      return this.defer(() => end(asStoreError(error)));
+    }
+    records.write((error) => {
+      if (error === null) {
+        this.last = last;
+        this.isLastUnknown = false;
+        if (sweeps) this.onSwept(swept, sweptBytes);
+        for (const value of removed) {
+          this.outdated.set(keyText(value.key), value);
+          this.outdatedBytes += value.bytes;
+        }
+      }
+      end(error);
+    });
+  }
+
+  private onSwept(swept: readonly Outdated[], sweptBytes: number): void {
+    this.outdated = new Map();
+    this.outdatedBytes = 0;
+    this.hasUnfinished = false;
+    this.deadBytes += sweptBytes;
+    for (const { key } of swept)
+      if (this.deadThrough === null || this.deadThrough.compare(key) < 0) this.deadThrough = key;
+    this.reclaimRoom();
+  }
+
+  private reclaimRoom(): void {
+    const { deadBytes, deadThrough } = this;
+    const { deadBytesMax } = this.options;
+    if (deadThrough === null) return;
+    this.reclaimer.reclaim(
+      { ...ALL_VALUES, lt: keyAfter(deadThrough) },
+      (bytes) => deadBytes >= deadBytesMax + Math.max(0, bytes - deadBytes) / 2,
+      (bytesLeft) => {
+        if (bytesLeft === null) return;
+        this.deadBytes -= deadBytes;
+        // More were deleted in the meantime.
+        if (this.deadBytes > 0) this.reclaimRoom();
+      },
+    );
+  }
+}
+
+/** A batch that is being made. Its records are handed to the database at once. */
+class Gathered {
+  readonly added: StoreOp[] = [];
+  readonly removed: Outdated[] = [];
+
+  constructor(
+    readonly records: StoreBatch,
+    private readonly hasOldValues: boolean,
+  ) {}
+
+  add(ops: readonly StoreOp[]): void {
+    if (!ops.some(({ key }) => isValueKey(key))) return this.records.add(ops);
+    const rest: StoreOp[] = [];
+    for (const op of ops) {
+      const { key, value, freed } = op;
+      if (!isValueKey(key)) rest.push(op);
+      else if (value !== null) this.added.push(op);
+      else {
+        this.removed.push({ key, bytes: freed ?? 0 });
+        if (this.hasOldValues) rest.push(op);
+      }
+    }
+    this.records.add(rest);
+  }
+}
+
+function noteOf({ key, bytes }: Outdated): StoreOp {
+  const noted = outdatedKey(key);
+  return { key: noted, value: sealNumbered(noted, 0, bytes, NOTHING) };
+}
+
+async function openValues(databases: StateDatabases, mustBeThere: boolean): Promise<CompactableStore> {
+  if (mustBeThere) return databases.openValues(false);
+  if (databases.mayCreate) return databases.openValues(true);
+  return databases.hasValues() ? databases.openValues(false) : new MemoryStore(new MemoryContent());
+}
+
+function lastValueOf(records: OrderedStore): Buffer | null {
+  const record = records.get(LAST_VALUE_KEY);
+  return record === undefined ? null : unseal(LAST_VALUE_KEY, record).body;
+}
+
+function* inSlices(ops: readonly StoreOp[]): Generator<readonly StoreOp[]> {
+  for (let start = 0; start < ops.length; start += VALUES_PER_TURN)
+    yield ops.slice(start, start + VALUES_PER_TURN);
+}
+
+/** Only used to decide when to reclaim room. Begins at 0 if it cannot be read. */
+function deadBytesOf(records: OrderedStore): number {
+  try {
+    const record = records.get(DEAD_BYTES_KEY);
+    return record === undefined ? 0 : readU53(unseal(DEAD_BYTES_KEY, record).body, 0);
+  } catch {
+    return 0;
+  }
+}
+
+function closeOf(store: OrderedStore | null, done: (error: Error | null) => void): void {
+  if (store === null) done(null);
+  else store.close((error) => done(error));
+}

@@ -1,0 +1,127 @@
+/**
+ * Values that are stored apart from their records (kv-record.ts): how they are written, read and counted.
+ *
+ * The flush that first writes a record, as the present one or as an earlier version, also writes its value.
+ * The compaction removes both. So on disk each stub has one value and each value one stub. All values up to
+ * the revision of the last flush are on disk.
+ */
+import type { Revision } from '@kvd/protocol';
+import type { Done } from '@kvd/replica';
+import { crc32 } from 'node:zlib';
+import { keyBytes } from '../../bytes/bytes.js';
+import { Hash64, mixA, mixB } from '../../bytes/content-hash.js';
+import { nameOf } from '../../bytes/sealed.js';
+import { RANGE_PAGE_BYTES, type RangeReader, type StoreOp } from '../../database/ordered-store.js';
+import { asStoreError, damaged } from '../../errors.js';
+import {
+  checkOfStub,
+  checkOfValueRecord,
+  checkValueRecord,
+  isApart,
+  isStub,
+  joinRecord,
+  type KvRecord,
+  modRevisionOf,
+  sizeOf,
+  valueRecordOf,
+} from './kv-record.js';
+import { stateKey, valueKey } from './state-records.js';
+
+/**
+ * True if the record's value is stored apart and no flush has written it. `flushed` is the revision on disk.
+ * A stub's value is always on disk.
+ */
+export const hasNewValue = (record: KvRecord, flushed: Revision): boolean =>
+  isApart(record) && modRevisionOf(record) > flushed;
+
+/** The operation that writes a record's value, on its logical key. `key` as text. */
+export function valueOp(key: string, record: KvRecord): StoreOp {
+  return { key: valueKey(keyBytes(key), modRevisionOf(record)), value: valueRecordOf(record) };
+}
+
+/** The record with its value. `read` gets a logical key. @throws StoreError damaged: no such value */
+export function completed(
+  key: Uint8Array,
+  record: KvRecord,
+  read: (logical: Buffer) => Buffer | undefined,
+): KvRecord {
+  if (!isStub(record)) return record;
+  const valueRecord = read(valueKey(key, modRevisionOf(record)));
+  if (valueRecord === undefined) throw damaged(`the value of ${nameOf(key)} is missing`);
+  return joinRecord(key, record, valueRecord);
+}
+
+/**
+ * The records with their values, read in pages of bounded size, each in a turn of its own. Calls back at once
+ * if all values are there. Errors: StoreError damaged, or the disk's.
+ */
+export function completeAll(
+  reader: RangeReader,
+  generation: number,
+  records: readonly (readonly [key: Uint8Array, record: KvRecord])[],
+  done: Done<readonly KvRecord[]>,
+): void {
+  const whole = records.map(([, record]) => record);
+  const readFrom = (start: number): void => {
+    const page: number[] = [];
+    let bytes = 0;
+    let next = start;
+    for (; next < whole.length && bytes < RANGE_PAGE_BYTES; next += 1) {
+      const record = whole[next] as KvRecord;
+      if (!isStub(record)) continue;
+      page.push(next);
+      bytes += sizeOf(record);
+    }
+    if (page.length === 0) return done(null, whole);
+    const keyOf = (i: number): Uint8Array => records[i]?.[0] as Uint8Array;
+    const diskKeys = page.map((i) =>
+      stateKey(generation, valueKey(keyOf(i), modRevisionOf(whole[i] as KvRecord))),
+    );
+    reader.getMany(diskKeys, (error, found) => {
+      let failure = error;
+      try {
+        if (failure === null)
+          for (const [at, i] of page.entries())
+            whole[i] = completed(keyOf(i), whole[i] as KvRecord, () => found[at]);
+      } catch (thrown) {
+        failure = asStoreError(thrown);
+      }
+      if (failure !== null) done(failure, []);
+      else readFrom(next);
+    });
+  };
+  readFrom(0);
+}
+
+/** Checks that each stub has its value. A stub adds to the sum what its value subtracts, in any order. */
+export class ValueBalance {
+  private readonly sum = new Hash64();
+  private stubs = 0;
+  private values = 0;
+
+  addRecord(key: Uint8Array, record: KvRecord): void {
+    if (!isStub(record)) return;
+    this.stubs += 1;
+    this.sum.add(ofValue(valueKey(key, modRevisionOf(record)), checkOfStub(record)));
+  }
+
+  /** @throws StoreError damaged */
+  addValue(logical: Buffer, record: Buffer): void {
+    checkValueRecord(logical, record);
+    this.values += 1;
+    this.sum.subtract(ofValue(logical, checkOfValueRecord(record)));
+  }
+
+  /** @throws StoreError damaged: stubs and values do not match */
+  check(): void {
+    if (this.stubs !== this.values || !this.sum.equals(new Hash64()))
+      throw damaged(
+        `${this.stubs} records have values stored apart, but there are ${this.values} such values`,
+      );
+  }
+}
+
+function ofValue(logical: Buffer, crc: number): Hash64 {
+  const name = crc32(logical);
+  return new Hash64(mixA(name, crc) >>> 0, mixB(crc, name) >>> 0);
+}

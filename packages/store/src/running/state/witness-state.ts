@@ -1,0 +1,290 @@
+/**
+ * The state machine of a witness, which votes but keeps no state (MEMBERSHIP, "Witnesses"). To apply a slot
+ * is only to count it.
+ *
+ * It must never claim to know more than its log. A replica whose state is ahead of its log removes the
+ * entries in between, and a witness could remove entries that nobody else has.
+ */
+import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
+import {
+  type AuthReport,
+  type CommandResult,
+  type Entry,
+  type GetRequest,
+  type HistoryPage,
+  KvdError,
+  type JobsPage,
+  type JournalPage,
+  type JournalRequest,
+  type JournalsPage,
+  type LeaseId,
+  type LeasesPage,
+  type RevisionAt,
+  type RevisionAtRequest,
+  type ScanPage,
+  type ScanRequest,
+} from '@kvd/protocol';
+import {
+  decodeBatch,
+  type Done,
+  type HistoryBackQuery,
+  type HistoryQuery,
+  type Moment,
+  NO_LEADER,
+  type QueuesToTend,
+  type Rights,
+  type SnapshotInstaller,
+  type SnapshotReader,
+  type StateMachine,
+  type TakenRevision,
+} from '@kvd/replica';
+import { errorResult } from '../apply/batches.js';
+import { damaged, StoreError } from '../../errors.js';
+import { NO_REVISION } from '../history/revision-at.js';
+import type { DurableMark } from '../log/log-store.js';
+import { addConfiguration, trimConfigurations } from './configurations.js';
+
+/** What a witness needs of its log. */
+export interface WitnessLog {
+  readonly durable: DurableMark;
+  /** Calls `task` later, but never after the process died. */
+  defer(task: () => void): void;
+}
+
+const NO_STATE = 'a witness keeps no state';
+const NO_RESULT = errorResult('KVD_UNAVAILABLE', NO_STATE);
+
+export class WitnessState implements StateMachine {
+  readonly revision = 0;
+  readonly clusterMs = 0;
+  readonly leader = NO_LEADER;
+  readonly stateHash = '';
+  readonly dirtyKeys = 0;
+  /** A witness knows no rights, so the daemon asks the leader. */
+  readonly rights: Rights = {
+    enabled: false,
+    version: 0,
+    rateOf: () => 0,
+    nameOf: () => '',
+    nextEndMs: null,
+    takeNews: () => [],
+  };
+  readonly hasLeases = false;
+  readonly dirtyBytes = 0;
+  readonly compactRevision = 0;
+  readonly retention = { keepRevisions: 0, keepMs: 0 };
+  readonly marks = { others: [], programs: [] };
+  appliedThrough: Slot;
+  private readonly log: WitnessLog;
+  /** Configurations that were applied and may not be on disk yet. */
+  private recent: ConfigurationAt[] = [];
+  /** Number of reloads. An install that began before the last one is void. */
+  private life = 0;
+
+  constructor(log: WitnessLog) {
+    this.log = log;
+    this.appliedThrough = log.durable.chosenThrough;
+  }
+
+  /** A witness has nothing to flush. A slot is durable when the log has it on disk. */
+  get durableThrough(): Slot {
+    return Math.min(this.appliedThrough, this.log.durable.chosenThrough);
+  }
+
+  /** The configurations in the log, and those applied since its last write. */
+  get configurations(): readonly ConfigurationAt[] {
+    const { appliedThrough } = this;
+    let list = this.log.durable.configurations.filter(({ slot }) => slot <= appliedThrough);
+    const known = list.at(-1)?.slot ?? 0;
+    for (const { slot, configuration } of this.recent)
+      if (slot > known) list = [...addConfiguration(list, slot, configuration)];
+    return trimConfigurations(list, appliedThrough);
+  }
+
+  prepare(): boolean {
+    return true;
+  }
+
+  readsRanges(): boolean {
+    return false;
+  }
+
+  foresee(_command: Uint8Array, done: (refusal: null) => void): void {
+    done(null);
+  }
+
+  apply(slot: Slot, value: Value): readonly CommandResult[] {
+    if (slot !== this.appliedThrough + 1)
+      throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
+    this.appliedThrough = slot;
+    if (value.type === 'configuration') {
+      const { chosenThrough } = this.log.durable;
+      const { configuration } = value;
+      this.recent = this.recent.filter((earlier) => earlier.slot > chosenThrough);
+      this.recent.push({ slot, configuration });
+    }
+    return value.type === 'batch' ? resultsOf(value.bytes) : [];
+  }
+
+  takeRevisions(): readonly TakenRevision[] {
+    return [];
+  }
+
+  watchRevisions(): void {}
+
+  compactRevisionOf(): 0 {
+    return 0;
+  }
+
+  dueLeases(): readonly LeaseId[] {
+    return [];
+  }
+
+  get(): Entry | null {
+    throw refusal();
+  }
+
+  jobs(): JobsPage | null {
+    throw refusal();
+  }
+
+  takeJobNews(): null {
+    return null;
+  }
+
+  queuesToTend(): QueuesToTend {
+    return { queues: [], schedules: [] };
+  }
+
+  getAt(_request: GetRequest, done: Done<Entry | null>): void {
+    this.log.defer(() => done(refusal(), null));
+  }
+
+  scan({ revision }: ScanRequest, done: Done<ScanPage>): void {
+    this.log.defer(() => done(refusal(), { type: 'page', entries: [], count: 0, next: null, revision }));
+  }
+
+  history(_query: HistoryQuery, done: Done<HistoryPage>): void {
+    const page: HistoryPage = { type: 'history', revisions: [], next: null, revision: 0, compactRevision: 0 };
+    this.log.defer(() => done(refusal(), page));
+  }
+
+  historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
+    this.history({ ...query, start: query.before, previous: true }, done);
+  }
+
+  revisionAt(_request: RevisionAtRequest, _now: Moment, done: Done<RevisionAt>): void {
+    this.log.defer(() => done(refusal(), NO_REVISION));
+  }
+
+  /** A witness answers nothing from its state, so there is nothing to refuse. */
+  refusalOf(): null {
+    return null;
+  }
+
+  auth(): AuthReport {
+    throw refusal();
+  }
+
+  leases(): LeasesPage {
+    throw refusal();
+  }
+
+  journal(_request: JournalRequest, done: Done<JournalPage>): void {
+    this.log.defer(() =>
+      done(refusal(), { type: 'journal', entries: [], last: 0, more: false, revision: 0 }),
+    );
+  }
+
+  journals(): JournalsPage {
+    throw refusal();
+  }
+
+  surplusOfJournals(): readonly [] {
+    return [];
+  }
+
+  freeze(): Slot {
+    return this.appliedThrough;
+  }
+
+  /** Writes nothing: the replica calls this only when the log has everything on disk. */
+  writeFrozen(done: Done<void>): void {
+    this.log.defer(() => done(null, undefined));
+  }
+
+  openSnapshot(done: Done<SnapshotReader>): void {
+    this.log.defer(() => done(refusal(), NO_SNAPSHOT));
+  }
+
+  createInstaller(): SnapshotInstaller {
+    return new SkipInstaller(this.log, this.life, (slot, life) => this.skipTo(slot, life));
+  }
+
+  reload(done: Done<void>): void {
+    this.log.defer(() => {
+      this.life += 1;
+      this.recent = [];
+      this.appliedThrough = this.log.durable.chosenThrough;
+      done(null, undefined);
+    });
+  }
+
+  close(done: Done<void>): void {
+    this.log.defer(() => done(null, undefined));
+  }
+
+  private skipTo(slot: Slot, life: number): Error | null {
+    if (life !== this.life) return new StoreError('closed', 'the state was reloaded during the installation');
+    this.recent = [];
+    this.appliedThrough = slot;
+    return null;
+  }
+}
+
+/** Takes a snapshot that consists of its head only, and skips the slots through it. (W2) */
+class SkipInstaller implements SnapshotInstaller {
+  private failure: Error | null = null;
+
+  constructor(
+    private readonly log: WitnessLog,
+    private readonly life: number,
+    private readonly skipTo: (slot: Slot, life: number) => Error | null,
+  ) {}
+
+  write(records: Uint8Array, done: Done<void>): void {
+    if (records.length > 0) this.failure ??= damaged('a snapshot for a witness has no records');
+    const { failure } = this;
+    this.log.defer(() => done(failure, undefined));
+  }
+
+  finish(slot: Slot, done: Done<void>): void {
+    this.log.defer(() => done(this.failure ?? this.skipTo(slot, this.life), undefined));
+  }
+
+  abort(): void {
+    this.failure ??= damaged('the installation has ended');
+  }
+}
+
+/** One result for each command, as apply() must return. No client asks a witness for them. */
+function resultsOf(bytes: Uint8Array): readonly CommandResult[] {
+  try {
+    return decodeBatch(bytes).commands.map(() => NO_RESULT);
+  } catch (error) {
+    if (error instanceof KvdError) return [];
+    throw error;
+  }
+}
+
+function refusal(): KvdError {
+  return new KvdError('KVD_UNAVAILABLE', NO_STATE);
+}
+
+/** The result of an openSnapshot, which a witness refuses. */
+const NO_SNAPSHOT: SnapshotReader = {
+  slot: 0,
+  configurations: [],
+  next: (_bytesMax, done) => queueMicrotask(() => done(refusal(), null)),
+  close: () => {},
+};

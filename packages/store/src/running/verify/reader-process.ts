@@ -1,0 +1,134 @@
+/**
+ * Runs a program that reads a disk, in a process of its own. LevelDB may end its process at a damaged table, and
+ * a call to a disk that does not answer cannot be ended at all, except with the process.
+ *
+ * Rule: how the process ended proves nothing about the data, and neither does its silence. Only what it printed
+ * counts. It prints a JSON object a line: `{"at":"log/000005.log"}` before it reads something, and an empty one
+ * while it works.
+ */
+import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import { createInterface } from 'node:readline';
+import { StoreError } from '../../errors.js';
+
+/** Is told what is waited for, and for how long already; and null once the disk has answered. */
+export type OnWait = (reason: string | null, waitedMs?: number) => void;
+
+export interface Patience {
+  readonly onWait?: OnWait | undefined;
+  /** Ends the waiting: what waits throws the reason of the signal. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** `done`: it came to its end. `crashed`: by a fault in it. `stopped`: something else ended it, or it was silent. */
+export interface Ended {
+  readonly type: 'done' | 'crashed' | 'stopped';
+  readonly wasSilent: boolean;
+  /** For people; empty if it is done. */
+  readonly how: string;
+}
+
+export interface Reading extends Patience {
+  readonly program?: string;
+  readonly args: readonly string[];
+  /** The process is killed when it has printed nothing for this long. */
+  readonly silentMsMax: number;
+  readonly onLine: (line: Readonly<Record<string, unknown>>) => void;
+}
+
+/** A step that takes longer is told. */
+const STEP_MS = 10_000;
+const STDERR_CHARS_MAX = 64 * 1024;
+const HOW_CHARS_MAX = 200;
+/** Signals that end a process with a bug. Other signals come from people, or from a system without memory. */
+const CRASHES: readonly (NodeJS.Signals | null)[] = [
+  'SIGABRT',
+  'SIGSEGV',
+  'SIGBUS',
+  'SIGILL',
+  'SIGFPE',
+  'SIGTRAP',
+];
+/** What a process says that got no memory, thread or file. LevelDB and Node.js abort then. */
+export const LACKS =
+  /out of memory|heap limit|allocation failed|bad_alloc|cannot allocate|temporarily unavailable|too many open files|EAGAIN|EMFILE|ENFILE|ENOMEM/i;
+
+/** They may be in a call that no closed stdin ends. */
+const running = new Set<ChildProcess>();
+process.on('exit', () => {
+  for (const child of running) child.kill('SIGKILL');
+});
+
+/** @throws StoreError io: the program cannot be started at all; the reason of the signal */
+export async function readInProcess(reading: Reading): Promise<Ended> {
+  const { program = process.execPath, args, silentMsMax, onLine, onWait, signal } = reading;
+  signal?.throwIfAborted();
+  const { NODE_OPTIONS: _, ...env } = process.env;
+  let child: ChildProcessWithoutNullStreams;
+  try {
+    // It ends when its stdin closes, that is when this process ends. Otherwise it would keep the directory locked.
+    child = spawn(program, args, { env, stdio: 'pipe' });
+    const failed = new Promise((_resolve, reject) => child.once('error', reject));
+    if (child.pid === undefined) await failed;
+    failed.catch(() => undefined);
+  } catch (error) {
+    const how = error instanceof Error ? error.message : String(error);
+    if (LACKS.test(how)) return { type: 'stopped', wasSilent: false, how };
+    throw new StoreError('io', `the disk cannot be read in a process of its own: ${how}`);
+  }
+  const end = (): boolean => child.kill('SIGKILL');
+  running.add(child);
+  signal?.addEventListener('abort', end);
+  let at = 'the data directory';
+  let isTold = false;
+  const slow = setTimeout(() => {
+    isTold = true;
+    onWait?.(`${at} is not read yet`, STEP_MS);
+  }, STEP_MS);
+  let wasSilent = false;
+  const silence = setTimeout(() => {
+    wasSilent = true;
+    end();
+  }, silentMsMax);
+  let stderr = '';
+  child.stderr.setEncoding('utf8').on('data', (text: string) => {
+    if (stderr.length < STDERR_CHARS_MAX) stderr += text;
+  });
+  child.stdin.on('error', () => undefined);
+  createInterface({ input: child.stdout }).on('line', (text) => {
+    const line = parse(text);
+    silence.refresh();
+    if (typeof line['at'] === 'string') {
+      ({ at } = line);
+      slow.refresh();
+      if (isTold) onWait?.(null);
+      isTold = false;
+    }
+    onLine(line);
+  });
+  const [code, killedBy] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) =>
+    child.once('close', (...how) => resolve(how)),
+  );
+  clearTimeout(slow);
+  clearTimeout(silence);
+  running.delete(child);
+  signal?.removeEventListener('abort', end);
+  signal?.throwIfAborted();
+  if (code === 0) return { type: 'done', wasSilent, how: '' };
+  const words = stderr.split('\n').find((line) => /error|assert/i.test(line) || LACKS.test(line)) ?? '';
+  const isCrash = (killedBy === null || CRASHES.includes(killedBy)) && !LACKS.test(stderr);
+  const how = wasSilent ? `${at} was not read` : `${killedBy ?? `exit code ${code}`}`;
+  return {
+    type: isCrash ? 'crashed' : 'stopped',
+    wasSilent,
+    how: words === '' ? how : `${how}: ${words.slice(0, HOW_CHARS_MAX)}`,
+  };
+}
+
+/** The last line of a process that ended early may be incomplete. */
+function parse(text: string): Readonly<Record<string, unknown>> {
+  try {
+    return Object(JSON.parse(text)) as Record<string, unknown>;
+  } catch {
+    return {};
+  }
+}

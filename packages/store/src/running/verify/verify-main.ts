@@ -1,0 +1,159 @@
+/**
+ * The verification process: `node verify-main.js DIRECTORY TASK [log] [state]`. It prints a verdict on each part
+ * (verification.ts), and must never create or repair anything.
+ *
+ *     start     reads the files, opens each database and checks it. LevelDB may end the process
+ *     records   opens each database and checks every record, whatever the files are like
+ *     files     opens none, and compares all blocks of the tables with their checksums
+ *     tables    the same for a state that a replica has open, at low priority
+ *     disk      says whether the disk answers at all
+ */
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { constants, setPriority } from 'node:os';
+import { join, relative } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
+import type { StorePart } from '../directory/directory-disk.js';
+import { levelOptions, openStateStore } from '../directory/file-disk.js';
+import { asStoreError, StoreError } from '../../errors.js';
+import {
+  liveWriteAheadFiles,
+  liveTables,
+  LevelStore,
+  mustCheckState,
+  stateWasChecked,
+  checkTables,
+} from '../../leveldb/index.js';
+import { DiskSideFile } from '../log/side-file.js';
+import { asPromise } from '../../as-promise.js';
+import { checkReadable, isUnreadable } from '../../readable.js';
+import { LACKS } from './reader-process.js';
+import { tryDisk } from './try-disk.js';
+import type { Task } from './verify-child.js';
+import type { Report } from './verification.js';
+import { verifyLogPart, verifyStatePart } from './verify-parts.js';
+
+/**
+ * A state up to this size is checked record by record at every start. Of a larger one, only the tables are
+ * compared with their checksums, and the scrub checks the records later. A state that an earlier release
+ * wrote is checked record by record once, whatever its size.
+ */
+const WHOLE_STATE_BYTES_MAX = 16 * 1024 * 1024;
+const ALIVE_MS = 5_000;
+/**
+ * Pauses between tables, in multiples of the time that reading one took. So a replica at work has the disk
+ * for four fifths of the time.
+ */
+const REST = 4;
+/**
+ * Errors of the file system that mean damage: a file is missing, is no file, or is shorter than LevelDB
+ * expects (reading a mapped table beyond its end is an invalid argument). All other errors are about the disk
+ * or its limits. A quota that is used up must not cost a replica its vote.
+ */
+const DAMAGE = /no such file|invalid argument|is a directory|not a directory/i;
+
+const [directory, task, ...parts] = process.argv.slice(2) as [string, Task, ...StorePart[]];
+
+// The parent has ended, and its successor may be waiting for the directory. Nothing else comes on stdin.
+const onOrphaned = (): void => process.exit(1);
+process.stdin.on('close', onOrphaned).resume();
+// Ctrl-C reaches the whole process group. The parent decides when the child ends.
+process.on('SIGINT', () => {});
+
+function report(line: Report | { readonly at?: string }): void {
+  process.stdout.write(`${JSON.stringify(line)}\n`);
+}
+
+/** Says what is read next, in case that it takes long. */
+function reads(path: string): void {
+  report({ at: relative(directory, path) });
+}
+
+async function verifyPart(part: StorePart): Promise<void> {
+  const folder = join(directory, part);
+  if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? REST : 0);
+  const isWhole = part === 'state' && (task === 'records' || mustCheckState(folder) || isSmall());
+  if (task === 'start') await checkFiles(part, 0);
+  reads(folder);
+  const store = await (part === 'state'
+    ? openStateStore(directory, { createIfMissing: false, mayCreate: false })
+    : LevelStore.open(folder, levelOptions('log')));
+  await asPromise<void>((done) => {
+    if (part === 'state') verifyStatePart(store, isWhole, done);
+    else verifyLogPart(store, { read: readSide }, done);
+  });
+  await new Promise<void>((resolve) => store.close(() => resolve()));
+  if (isWhole) stateWasChecked(folder);
+}
+
+/**
+ * Reads all files before LevelDB opens the database. At a page that cannot be read, LevelDB ends the process or
+ * silently drops the rest of the file.
+ */
+async function checkFiles(part: StorePart, rest: number): Promise<void> {
+  for (const name of part === 'log' ? [part] : [part, 'values']) {
+    const folder = join(directory, name);
+    if (name === 'values' && !existsSync(join(folder, 'CURRENT'))) continue;
+    reads(join(folder, 'CURRENT'));
+    // A flipped bit in a table of the log matters only where a record is. The records have checksums of their own.
+    const isLog = part === 'log' && task === 'start';
+    if (!isLog) await checkTables(folder, rest, (table) => reads(join(folder, table)));
+    // Write-ahead files of a database in use come and go.
+    const files = task === 'tables' ? [] : liveWriteAheadFiles(folder);
+    for (const file of [...(isLog ? liveTables(folder) : []), ...files]) {
+      reads(join(folder, file));
+      checkReadable(`${name}/${file}`, join(folder, file));
+      // Lets the timer tell the parent that the child is alive.
+      await setImmediate();
+    }
+  }
+}
+
+function readSide(): number {
+  reads(join(directory, 'acknowledged'));
+  const side = new DiskSideFile(join(directory, 'acknowledged'));
+  try {
+    return side.read();
+  } finally {
+    side.close();
+  }
+}
+
+/** True if our own code threw the error over a malformed record, not the disk and not LevelDB. */
+function isOurs(error: unknown): boolean {
+  return !(error instanceof StoreError) && error instanceof Error && !('errno' in error);
+}
+
+function isSmall(): boolean {
+  return sizeOf(join(directory, 'state')) + sizeOf(join(directory, 'values')) <= WHOLE_STATE_BYTES_MAX;
+}
+
+function sizeOf(path: string): number {
+  if (!existsSync(path)) return 0;
+  return readdirSync(path).reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
+}
+
+async function main(): Promise<void> {
+  const alive = setInterval(() => report({}), ALIVE_MS);
+  if (task === 'tables') setPriority(constants.priority.PRIORITY_LOW);
+  for (const part of parts) {
+    reads(join(directory, part));
+    try {
+      if (task === 'disk') tryDisk(directory, true);
+      else await verifyPart(part);
+      report({ part, kind: 'ok' });
+    } catch (error) {
+      const failure = asStoreError(error);
+      const { kind, message } = failure;
+      // The process ends without a verdict, and the caller looks further.
+      if (kind === 'io' && (LACKS.test(message) || isUnreadable(failure))) throw error;
+      const isDamage = kind === 'damaged' || (kind === 'io' && (DAMAGE.test(message) || isOurs(error)));
+      report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
+      // Without its log, a state is set aside too, so it need not be checked.
+      if (part === 'log') break;
+    }
+  }
+  clearInterval(alive);
+}
+
+if (parts.length > 0) await main();
+process.stdin.off('close', onOrphaned).destroy();

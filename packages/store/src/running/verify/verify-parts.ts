@@ -1,0 +1,29 @@
+/**
+ * Checks the parts of a data directory, given as open databases. In kvd a child process does so on LevelDB
+ * (verify-main.ts), the simulator in memory.
+ */
+import type { Done } from '@kvd/replica';
+import type { OrderedStore } from '../../database/ordered-store.js';
+import { asStoreError } from '../../errors.js';
+import type { SideFile } from '../log/side-file.js';
+import { loadState, scrubState } from '../state/state-loader.js';
+import { verifyLog } from './verify-log.js';
+
+export function verifyLogPart(store: OrderedStore, side: Pick<SideFile, 'read'>, done: Done<void>): void {
+  let acknowledged: number;
+  try {
+    acknowledged = side.read();
+  } catch (error) {
+    store.defer(() => done(asStoreError(error), undefined));
+    return;
+  }
+  verifyLog(store, acknowledged, (error) => done(error, undefined));
+}
+
+/** `whole`: also reads every record and compares the content hash. Takes longer the larger the state is. */
+export function verifyStatePart(store: OrderedStore, whole: boolean, done: Done<void>): void {
+  loadState(store, (error) => {
+    if (error !== null || !whole) return done(error, undefined);
+    scrubState(store, done);
+  });
+}
