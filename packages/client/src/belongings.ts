@@ -1,5 +1,5 @@
 /** What a client gives back when it is closed, such as permits and memberships. */
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import { KvdError } from '@kvd/protocol';
 
 /** How long close() waits for the cluster. What was not given back by then ends with its lease. */
@@ -19,17 +19,20 @@ export class Belongings {
     return () => void this.held.delete(giveBack);
   }
 
-  /** Gives back everything. Never rejects. */
-  giveBackAll(): Promise<void> {
-    this.ending ??= this.end();
+  /** Waits for what `finish` finishes, then gives back everything. Never rejects. */
+  giveBackAll(finish: () => Promise<void>): Promise<void> {
+    this.ending ??= (async () => {
+      // Jobs that were added in this turn are sent at its end.
+      await nextTurn();
+      await briefly(finish());
+      await briefly(Promise.allSettled([...this.held].map((giveBack) => giveBack())));
+    })();
     return this.ending;
   }
+}
 
-  private async end(): Promise<void> {
-    if (this.held.size === 0) return;
-    const late = new AbortController();
-    const all = Promise.allSettled([...this.held].map((giveBack) => giveBack()));
-    await Promise.race([all, sleep(GIVE_BACK_MS, undefined, { signal: late.signal }).catch(() => undefined)]);
-    late.abort();
-  }
+async function briefly(work: Promise<unknown>): Promise<void> {
+  const late = new AbortController();
+  await Promise.race([work, sleep(GIVE_BACK_MS, undefined, { signal: late.signal }).catch(() => undefined)]);
+  late.abort();
 }

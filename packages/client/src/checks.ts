@@ -7,17 +7,9 @@ import {
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
 } from '@kvd/protocol';
-import { type TlsDialler, tlsDialler, type TlsOptions } from '@kvd/socket';
+import { type TlsDialler, tlsDialler } from '@kvd/socket';
 import type { Note } from './dispatch/operation.js';
-import type {
-  ConnectOptions,
-  DeleteOptions,
-  HistoryOptions,
-  MutationOptions,
-  PutOptions,
-  ScanOptions,
-  WatchOptions,
-} from './options.js';
+import type { ConnectOptions, MutationOptions } from './options.js';
 
 const DEFAULT_TIMEOUT_MS = 5_000;
 
@@ -43,6 +35,7 @@ const NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   endpoints: true,
   timeoutMs: true,
   connectTimeoutMs: true,
+  failFast: true,
   consistency: true,
   name: true,
   principal: true,
@@ -55,46 +48,6 @@ const NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   signal: true,
 };
 export const CONNECT_OPTIONS = Object.keys(NAMES) as readonly (keyof ConnectOptions)[];
-
-/** The names of all options of all operations. */
-const OPERATION_NAMES: Readonly<
-  Record<keyof (PutOptions & DeleteOptions & ScanOptions & HistoryOptions & WatchOptions), true>
-> = {
-  timeoutMs: true,
-  signal: true,
-  principal: true,
-  reason: true,
-  lease: true,
-  keepLease: true,
-  ifAbsent: true,
-  ifRevision: true,
-  inParts: true,
-  onPart: true,
-  consistency: true,
-  revision: true,
-  prefix: true,
-  from: true,
-  to: true,
-  key: true,
-  limit: true,
-  keysOnly: true,
-  reverse: true,
-  fromRevision: true,
-  previous: true,
-  buffer: true,
-  progress: true,
-};
-const OPERATION_OPTIONS: ReadonlySet<string> = new Set(Object.keys(OPERATION_NAMES));
-
-/**
- * Refuses misspelt options: one might have been a condition, or the bound of a range. Options of other
- * operations are allowed, so that several calls can share one object.
- *
- * @throws KvdError KVD_BAD_REQUEST: no operation has such an option
- */
-export function checkNames(options: object | undefined): void {
-  for (const name in options) if (!OPERATION_OPTIONS.has(name)) throw bad(`there is no option '${name}'`);
-}
 
 /** The message does not show what was given, because it may be a secret. */
 function checkToken(token: unknown): () => string {
@@ -112,9 +65,7 @@ function checkToken(token: unknown): () => string {
 export function toSettings(options: ConnectOptions): Settings {
   if (typeof options !== 'object' || options === null)
     throw bad('connect() needs { endpoints }, HOST:PORT of one or more replicas');
-  const unknown = Object.keys(options).find((name) => !Object.hasOwn(NAMES, name));
-  if (unknown !== undefined)
-    throw bad(`connect() has no option '${unknown}'; there are ${CONNECT_OPTIONS.join(', ')}`);
+  checkFields('connect() has no option', options, CONNECT_OPTIONS);
   const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
   return {
     endpoints: parseEndpoints(options.endpoints),
@@ -153,13 +104,6 @@ function parseEndpoint(endpoint: string): string {
   throw bad(`endpoints: '${text}' has no valid host name`);
 }
 
-const TLS_NAMES: Readonly<Record<keyof TlsOptions, true>> = {
-  ca: true,
-  cert: true,
-  key: true,
-  serverName: true,
-};
-
 /**
  * Returns how to reach the endpoints by TLS: a function that makes the options of each connection, for
  * node:https and node:tls. Null: they are reached without TLS.
@@ -174,9 +118,7 @@ export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 't
   const plain = given.find((endpoint) => /^http:/i.test(endpoint));
   if (plain !== undefined) throw bad(`endpoints: '${plain}' is without TLS, and the client uses TLS`);
   const options = checkObject('tls', tls ?? {});
-  const unknown = Object.keys(options).find((name) => !Object.hasOwn(TLS_NAMES, name));
-  if (unknown !== undefined)
-    throw bad(`tls: there is no option '${unknown}'; there are ${Object.keys(TLS_NAMES).join(', ')}`);
+  checkFields('tls: there is no option', options, ['ca', 'cert', 'key', 'serverName']);
   try {
     return tlsDialler(options);
   } catch (error) {
@@ -215,10 +157,31 @@ export function noteOf(options: MutationOptions | undefined): Note | null {
   };
 }
 
+/** The options that every step of a call takes, without those that the call has kept itself. */
+export function sharedOf({ timeoutMs, signal, principal, reason }: MutationOptions): MutationOptions {
+  return { timeoutMs, signal, principal, reason } as MutationOptions;
+}
+
 /** Refuses values that are not objects, which programs in plain JavaScript may pass. */
 export function checkObject<T extends object>(name: string, given: T): T {
   if (typeof given === 'object' && given !== null) return given;
   throw bad(`${name}: an object is expected, not ${given === null ? 'null' : typeof given}`);
+}
+
+/** Refuses a field that is not among `names`. The message begins with `refusal`. */
+export function checkFields(refusal: string, given: object, names: readonly string[]): void {
+  const unknown = Object.keys(given).find((name) => !names.includes(name));
+  if (unknown !== undefined) throw bad(`${refusal} '${unknown}'; there are ${names.join(', ')}`);
+}
+
+export function checkFlag(name: string, flag: boolean = false): boolean {
+  if (typeof flag === 'boolean') return flag;
+  throw bad(`${name}: ${String(flag)} is neither true nor false`);
+}
+
+export function checkWhole(name: string, value: number): number {
+  if (Number.isSafeInteger(value) && value >= 0) return value;
+  throw bad(`${name}: ${value} is not a whole number from 0`);
 }
 
 export function checkSignal(signal: AbortSignal | undefined): AbortSignal | undefined {

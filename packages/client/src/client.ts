@@ -35,22 +35,32 @@ import type {
   ScanOptions,
   WatchOptions,
 } from './options.js';
-import { bad, checkObject, checkRevision, checkSignal, toSettings } from './checks.js';
+import {
+  bad,
+  checkFields,
+  checkFlag,
+  checkObject,
+  checkRevision,
+  checkSignal,
+  checkWhole,
+  toSettings,
+} from './checks.js';
 import { askOutcome, type OperationName, type OperationOutcome } from './outcome.js';
 import type { Parts } from './ownership/ownership.js';
 import type { ReplicateOptions } from './replicate/options.js';
 import { Replicated } from './replicate/replicated.js';
 import { type HistoryRevision, Reads } from './reads.js';
+import { type RestoreOptions, type RestoreResult, restoreWith } from './restore.js';
 import type { TxnBuilder, TxnResult } from './txn.js';
 import type { Watch } from './watch/watch.js';
 import { toWatchRequest } from './watch/watch-request.js';
-import { Writes } from './writes.js';
+import { type KeyOrPrefix, Writes } from './writes.js';
 import { type AddResult, asDone, type DeleteResult, type PutResult } from './results.js';
 
 /**
  * How much history the cluster keeps. A revision is kept as long as either bound covers it; older ones are
- * compacted in the background. With both bounds 0 nothing is compacted. A new cluster keeps 100,000 revisions
- * and five minutes.
+ * compacted in the background. With both bounds 0 nothing is compacted. Until one is set, a cluster keeps
+ * a week, within a size.
  */
 export interface Retention {
   /** Number of latest revisions to keep. 0: no bound of this kind. */
@@ -130,6 +140,7 @@ export class KvdClient {
       await dispatcher.connect({
         timeoutMs: settings.connectTimeoutMs,
         countsLookups: options.connectTimeoutMs !== undefined,
+        failsFast: checkFlag('failFast', options.failFast),
         signal: options.signal,
       });
     } catch (error) {
@@ -142,7 +153,7 @@ export class KvdClient {
   /**
    * Stores `value` (0 bytes to 1 MiB) under `key` (1 byte to 4 KiB). Strings are stored as UTF-8.
    *
-   * @throws KvdError KVD_CONDITION_FALSE: ifAbsent or ifRevision does not hold. KVD_LEASE_NOT_FOUND: there is
+   * @throws KvdError KVD_CONDITION_FALSE: a condition does not hold. KVD_LEASE_NOT_FOUND: there is
    *   no such lease.
    */
   async put(key: Bytes, value: Bytes, options?: PutOptions): Promise<PutResult> {
@@ -163,9 +174,9 @@ export class KvdClient {
    * Deletes one key, or with `{ prefix }` all keys that begin with it, as one mutation. `{ prefix: '' }`
    * means every key.
    *
-   * @throws KvdError KVD_CONDITION_FALSE: ifRevision does not hold
+   * @throws KvdError KVD_CONDITION_FALSE: a condition does not hold
    */
-  async delete(key: Bytes | { readonly prefix: Bytes }, options?: DeleteOptions): Promise<DeleteResult> {
+  async delete(key: KeyOrPrefix, options?: DeleteOptions): Promise<DeleteResult> {
     return this.writes.delete(key, options);
   }
 
@@ -212,6 +223,26 @@ export class KvdClient {
    */
   scan(options: ScanOptions = {}): AsyncGenerator<Entry, void, void> {
     return this.reads.scan(checkObject('scan', options));
+  }
+
+  /**
+   * Reads the entries of a range as scan() does, into an array.
+   *
+   * @throws KvdError KVD_TOO_LARGE: there are more than 10,000, and no limit was given
+   */
+  async list(options: ScanOptions = {}): Promise<Entry[]> {
+    return this.reads.list(checkObject('list', options));
+  }
+
+  /**
+   * Makes a key or a folder what it was at a revision or a time, as one new revision: puts back what was changed or
+   * deleted, and deletes what is new.
+   *
+   * @throws KvdError KVD_COMPACTED: the history does not go back so far. KVD_CONDITION_FALSE: one of the keys was changed
+   *   meanwhile. KVD_TOO_LARGE: it does not fit into one transaction; see `inParts`
+   */
+  async restore(options: RestoreOptions): Promise<RestoreResult> {
+    return restoreWith(this, checkObject('restore', options));
   }
 
   /** Counts the keys of a range, now or at a revision. */
@@ -346,20 +377,20 @@ export class KvdClient {
   /** Sets how much history the cluster keeps. */
   async setRetention(retention: Retention, options?: MutationOptions): Promise<void> {
     const { keepRevisions, keepMs } = checkObject('retention', retention);
-    for (const [name, value] of Object.entries({ keepRevisions, keepMs })) {
-      if (!Number.isSafeInteger(value) || value < 0)
-        throw bad(`${name}: ${value} is not a whole number from 0`);
-    }
+    checkFields('a retention has no bound', retention, ['keepRevisions', 'keepMs']);
+    checkWhole('keepRevisions', keepRevisions);
+    checkWhole('keepMs', keepMs);
     await this.caller.mutate({ type: 'set-retention', keepRevisions, keepMs }, asDone, options);
   }
 
   /**
-   * Gives back permits and memberships, and disconnects. Operations under way reject with KVD_CLOSED, watches end, and
-   * leases are no longer kept alive. When it resolves, no timer and no socket is left. Leases are not revoked, so a
+   * Gives mutations under way a second to finish, gives back permits and memberships, and disconnects. Other operations
+   * reject with KVD_CLOSED, watches end, and leases are no longer kept alive.
+   * When it resolves, no timer and no socket is left. Leases are not revoked, so a
    * lock stays held until its lease ends: release locks first.
    */
   async close(): Promise<void> {
-    await this.belongings.giveBackAll();
+    await this.belongings.giveBackAll(() => this.caller.finishWrites());
     await this.caller.dispatcher.close();
   }
 }

@@ -1,9 +1,34 @@
 /** An entry as programs see it. */
-import type { Entry as WireEntry } from '@kvd/protocol';
+import { type Entry as WireEntry, reasonOf } from '@kvd/protocol';
 import { copyBytes, utf8 } from './bytes.js';
 
+/** A value of the cluster: bytes, which may be read as text or JSON. */
+export interface Value {
+  readonly value: Uint8Array;
+  /** The value as UTF-8 text. */
+  readonly text: () => string;
+  /**
+   * The value as JSON.parse() reads it. Nothing checks that it is a T.
+   * @throws SyntaxError The value is no JSON. The message says where it is from.
+   */
+  readonly json: <T = unknown>() => T;
+}
+
+/** `where` names the value in messages. */
+export function toValue(value: Uint8Array, where: string): Value {
+  return { value, text: () => utf8(value), json: () => parseValue(value, where) };
+}
+
+export function parseValue<T>(value: Uint8Array, where: string): T {
+  try {
+    return JSON.parse(utf8(value)) as T;
+  } catch (cause) {
+    throw new SyntaxError(`the value of ${where} is no JSON: ${reasonOf(cause)}`, { cause });
+  }
+}
+
 /** A key with its value, as it was at some revision. */
-export class Entry {
+export class Entry implements Value {
   /** The key as UTF-8 text. Bytes that are not valid UTF-8 show as U+FFFD; keyBytes has them as they are. */
   readonly key: string;
   /** The key as bytes. */
@@ -35,5 +60,9 @@ export class Entry {
   /** The value as UTF-8 text. */
   text(): string {
     return utf8(this.value);
+  }
+
+  json<T = unknown>(): T {
+    return parseValue(this.value, `'${this.key}'`);
   }
 }

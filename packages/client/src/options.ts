@@ -1,6 +1,7 @@
 /** The options of connect() and of every operation, with units and defaults. */
 import type { Bytes, Consistency, RangeOptions } from '@kvd/protocol';
 import type { TlsOptions } from '@kvd/socket';
+import type { Entry } from './entry.js';
 
 export type { RangeOptions };
 
@@ -24,6 +25,11 @@ export interface ConnectOptions {
    * service takes.
    */
   readonly connectTimeoutMs?: number;
+  /**
+   * Fail as soon as every endpoint was tried. Default: false, and they are tried again until the time is over, since
+   * programs start beside their replicas.
+   */
+  readonly failFast?: boolean;
   /** Consistency of reads that do not set their own. Default: 'linearizable'. */
   readonly consistency?: Consistency;
   /** Name of this client in the replicas' logs. Default: 'kvd-client'. */
@@ -71,7 +77,20 @@ export interface MutationOptions extends OperationOptions {
   readonly reason?: string;
 }
 
-export interface PutOptions extends MutationOptions {
+/** Conditions on one key. One that does not hold throws KVD_CONDITION_FALSE. */
+export interface Conditions {
+  /**
+   * What get() returned for this key: it must still be so. Undefined: the key must still be absent. So the presence of
+   * this option counts, not its value.
+   */
+  readonly ifUnchanged?: Entry | undefined;
+  /** The key must be absent. */
+  readonly ifAbsent?: boolean;
+  /** This must be the key's modRevision; 0: the key must be absent. Undefined is no condition. */
+  readonly ifRevision?: number;
+}
+
+export interface PutOptions extends MutationOptions, Conditions {
   /**
    * Id of the lease that the key belongs to from now on. The key is deleted when the lease ends. Default:
    * none, even if the key had one before.
@@ -82,10 +101,6 @@ export interface PutOptions extends MutationOptions {
    * cluster runs release 0.1.0. Default: false.
    */
   readonly keepLease?: boolean;
-  /** Store only if the key is absent. */
-  readonly ifAbsent?: boolean;
-  /** Store only if this is the key's modRevision; 0: only if the key is absent. */
-  readonly ifRevision?: number;
 }
 
 /** Options of deleting a range. */
@@ -103,10 +118,7 @@ export interface DeleteRangeOptions extends MutationOptions {
   readonly onPart?: (soFar: { readonly revision: number; readonly deleted: number }) => void;
 }
 
-export interface DeleteOptions extends DeleteRangeOptions {
-  /** Delete only if this is the key's modRevision. For a single key. */
-  readonly ifRevision?: number;
-}
+export interface DeleteOptions extends DeleteRangeOptions, Omit<Conditions, 'ifAbsent'> {}
 
 /** Options of every read. */
 export interface ReadOptions extends OperationOptions {

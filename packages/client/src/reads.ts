@@ -1,10 +1,12 @@
 /** Reads of one key, of ranges, and of the history. */
 import {
   checkKey,
+  checkOptions,
   type HistoryPage,
   type HistoryPosition,
   KvdError,
   operationId,
+  RANGE_OPTIONS,
   type Response,
   type ScanPage,
 } from '@kvd/protocol';
@@ -28,7 +30,7 @@ import type {
   ReadOptions,
   ScanOptions,
 } from './options.js';
-import { checkLimit, checkRevision } from './checks.js';
+import { checkLimit, checkRevision, sharedOf } from './checks.js';
 import { WatchEvent } from './watch/watch-event.js';
 
 /** Entries in a page of a scan. Small, because a replica does nothing else while it makes one. */
@@ -59,6 +61,14 @@ interface Snapshot {
   consistency: 'linearizable' | 'stale';
 }
 
+/** The conditions and bounds that each read keeps. It may share its options with a put that has a lease. */
+const GET = ['revision', 'lease', 'keepLease'];
+const COUNT = [...GET, ...RANGE_OPTIONS, 'reverse'];
+const SCAN = [...COUNT, 'limit'];
+const HISTORY = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'lease'];
+/** The most entries of a list without a limit. */
+const LIST_MAX = 10_000;
+
 /** The lowest possible key. It is read when only the current revision is wanted. */
 const ANY_KEY = new Uint8Array([0]);
 
@@ -72,7 +82,7 @@ export class Reads {
     checkKey(task.key);
     // The text of the key need not be made of its bytes again.
     const text = typeof key === 'string' ? key : undefined;
-    return this.caller.submit(task, (response) => asEntry(response, text), options);
+    return this.caller.submit(task, (response) => asEntry(response, text), options, GET);
   }
 
   /** Reads an entry, and the revision at which it was read. */
@@ -113,8 +123,30 @@ export class Reads {
     for await (const { entries } of this.pages(options)) yield* entries;
   }
 
+  async list(options: ScanOptions): Promise<Entry[]> {
+    const { entries } = await this.all({ ...options, limit: options.limit ?? LIST_MAX + 1 });
+    if (options.limit !== undefined || entries.length <= LIST_MAX) return entries;
+    throw new KvdError(
+      'KVD_TOO_LARGE',
+      `the range has more than ${LIST_MAX} keys: give list() a limit, or take scan()`,
+    );
+  }
+
+  /** Reads what `asked` says, and the revision of that. `shared`: options of a program, which may bind nothing. */
+  async all(asked: ScanOptions, shared?: ReadOptions): Promise<{ entries: Entry[]; revision: number }> {
+    checkOptions(shared);
+    const found = { entries: [] as Entry[], revision: 0 };
+    for await (const { entries, revision } of this.pages({ ...shared, ...asked })) {
+      found.entries.push(...entries);
+      found.revision = revision;
+    }
+    return found;
+  }
+
   /** Reads a range page by page, all at one revision. There is a first page even when no key matches. */
-  async *pages(options: ScanOptions): AsyncGenerator<{ entries: Entry[]; revision: number }, void, void> {
+  private async *pages(
+    options: ScanOptions,
+  ): AsyncGenerator<{ entries: Entry[]; revision: number }, void, void> {
     let left = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
     const snapshot = this.snapshot(options);
@@ -128,6 +160,7 @@ export class Reads {
   }
 
   async count(options: CountOptions): Promise<number> {
+    checkOptions(options, COUNT);
     const snapshot = this.snapshot(options);
     let count = 0;
     while (!isEmptyRange(snapshot.range)) {
@@ -143,12 +176,9 @@ export class Reads {
   async countFirst(
     range: KeyRange,
     keysMax: number,
-    { timeoutMs, signal }: OperationOptions,
+    given: OperationOptions,
   ): Promise<{ count: number; next: Uint8Array | null }> {
-    const options = {
-      ...(timeoutMs !== undefined && { timeoutMs }),
-      ...(signal !== undefined && { signal }),
-    };
+    const options = sharedOf(given);
     const snapshot: Snapshot = { range, revision: 0, isOwn: true, consistency: 'linearizable' };
     let count = 0;
     while (!isEmptyRange(snapshot.range)) {
@@ -178,7 +208,7 @@ export class Reads {
     while (left > 0 && start !== null && start.revision <= through) {
       const limit = Number.isFinite(left) ? left : 0;
       const task = { type: 'history', consistency, ...range, start, limit } as const;
-      const page: HistoryPage = await this.caller.submit(task, asHistory, options);
+      const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY);
       through = Math.min(through, page.revision);
       start = page.next;
       for (const part of page.revisions) {
@@ -214,14 +244,14 @@ export class Reads {
     const { consistency } = snapshot;
     let page: ScanPage;
     try {
-      page = await this.caller.submit({ ...task, consistency }, asPage, options);
+      page = await this.caller.submit({ ...task, consistency }, asPage, options, SCAN);
     } catch (error) {
       // This replica is behind the one that served the first page of a stale scan. At a fixed revision a
       // linearizable read gives the same result.
       const lags = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
       if (!lags || consistency !== 'stale' || !snapshot.isOwn || task.revision === 0) throw error;
       snapshot.consistency = 'linearizable';
-      page = await this.caller.submit({ ...task, consistency: 'linearizable' }, asPage, options);
+      page = await this.caller.submit({ ...task, consistency: 'linearizable' }, asPage, options, SCAN);
     }
     snapshot.revision = page.revision;
     if (page.next !== null) {

@@ -28,33 +28,35 @@ export const compare = {
     key: ownedBytes(key),
     target: 'value',
     comparison: checkComparison(comparison),
-    value: ownedBytes(value),
+    value: ownedBytes(value, 'value'),
   }),
-  version: (key: Bytes, comparison: Comparison, number: number): Compare => ({
-    key: ownedBytes(key),
-    target: 'version',
-    comparison: checkComparison(comparison),
-    number,
-  }),
-  createRevision: (key: Bytes, comparison: Comparison, number: number): Compare => ({
-    key: ownedBytes(key),
-    target: 'create-revision',
-    comparison: checkComparison(comparison),
-    number,
-  }),
-  modRevision: (key: Bytes, comparison: Comparison, number: number): Compare => ({
-    key: ownedBytes(key),
-    target: 'mod-revision',
-    comparison: checkComparison(comparison),
-    number,
-  }),
-  lease: (key: Bytes, comparison: Comparison, lease: number): Compare => ({
-    key: ownedBytes(key),
-    target: 'lease',
-    comparison,
-    number: lease,
-  }),
+  version: ofNumber('version'),
+  createRevision: ofNumber('create-revision'),
+  modRevision: ofNumber('mod-revision'),
+  lease: ofNumber('lease'),
+  /** The key is as get() returned it: `seen` is its entry, or undefined if it was absent. */
+  unchanged(key: Bytes, seen: Entry | undefined): Compare {
+    if (seen === undefined) return compare.absent(key);
+    // An entry may have been through JSON or structuredClone().
+    if (!Number.isSafeInteger(seen?.modRevision) || typeof seen.key !== 'string')
+      throw bad('unchanged: what get() returned is expected, an entry or undefined');
+    const own = ArrayBuffer.isView(seen.keyBytes) ? seen.keyBytes : ownedBytes(seen.key);
+    if (Buffer.compare(own, ownedBytes(key)) !== 0)
+      throw bad(`unchanged: this is the entry of another key, '${seen.key}'`);
+    return compare.modRevision(key, '=', seen.modRevision);
+  },
 } as const;
+
+function ofNumber(
+  target: 'version' | 'create-revision' | 'mod-revision' | 'lease',
+): (key: Bytes, comparison: Comparison, number: number) => Compare {
+  return (key, comparison, number) => ({
+    key: ownedBytes(key),
+    target,
+    comparison: checkComparison(comparison),
+    number,
+  });
+}
 
 const COMPARISONS: readonly Comparison[] = ['=', '!=', '<', '>'];
 
@@ -94,12 +96,15 @@ export type TxnResult<
   | { readonly revision: number; readonly succeeded: true; readonly results: ResultsOf<Then> }
   | { readonly revision: number; readonly succeeded: false; readonly results: ResultsOf<Else> };
 
+/** Runs a transaction. */
+export type Transact = (parts: TxnParts, options: MutationOptions | undefined) => Promise<TxnResult>;
+
 /**
  * Builds a transaction. Each step returns a new builder, so that one can be kept and used again.
  *
  *     const { succeeded, results } = await kv
  *       .txn()
- *       .if(compare.modRevision('from', '=', from.modRevision))
+ *       .if(compare.unchanged('from', from))
  *       .then(op.add('from', -5), op.add('to', 5))
  *       .else(op.get('from'))
  *       .commit();
@@ -110,7 +115,7 @@ export class TxnBuilder<
 > {
   /** @internal */
   constructor(
-    private readonly run: (parts: TxnParts, options: MutationOptions | undefined) => Promise<TxnResult>,
+    private readonly run: Transact,
     private readonly compares: readonly Compare[],
     private readonly success: Then,
     private readonly failure: Else,

@@ -4,6 +4,7 @@
  */
 import {
   checkKey,
+  checkOptions,
   checkValue,
   type Compare,
   KvdError,
@@ -12,10 +13,11 @@ import {
   type TxnParts,
 } from '@kvd/protocol';
 import { type Bytes, type KeyRange, toBytes } from './bytes.js';
-import { bad, checkObject, checkRevision, noteOf } from './checks.js';
+import { bad, checkFields, checkFlag, checkObject, checkRevision, noteOf, sharedOf } from './checks.js';
 import { deleteInParts } from './delete-in-parts.js';
 import type { Caller } from './dispatch/caller.js';
 import type {
+  Conditions,
   DeleteOptions,
   DeleteRangeOptions,
   MutationOptions,
@@ -24,7 +26,14 @@ import type {
 } from './options.js';
 import type { Reads } from './reads.js';
 import { type AddResult, asDeleted, asPut, asTxn, type DeleteResult, type PutResult } from './results.js';
-import { compare, op, TxnBuilder, type TxnResult } from './txn.js';
+import { compare, op, type Transact, TxnBuilder, type TxnResult } from './txn.js';
+
+/** What delete() takes. */
+export type KeyOrPrefix = Bytes | { readonly prefix: Bytes };
+
+const CONDITIONS = ['ifUnchanged', 'ifAbsent', 'ifRevision'];
+/** A deletion leaves no key that a lease could be of, so it may share its options with a put. */
+const LEASE = ['lease', 'keepLease'];
 
 export class Writes {
   constructor(
@@ -33,94 +42,115 @@ export class Writes {
   ) {}
 
   put(key: Bytes, value: Bytes, options: PutOptions | undefined): Promise<PutResult> {
-    const task = { type: 'put', key: toBytes(key), value: toBytes(value), note: noteOf(options) } as const;
+    const task = {
+      type: 'put',
+      key: toBytes(key),
+      value: toBytes(value, 'value'),
+      note: noteOf(options),
+    } as const;
     checkKey(task.key);
     checkValue(task.value);
-    if (options !== undefined && isConditional(checkObject('options', options)))
-      return this.conditionalPut(key, value, options);
+    if (isConditional(options) || options?.lease !== undefined || checkFlag('keepLease', options?.keepLease))
+      return this.caller.trace('put', key, () => putBy(this.transact, key, value, options));
     return this.caller.submit(task, asPut, options);
   }
 
-  async delete(
-    key: Bytes | { readonly prefix: Bytes },
-    options: DeleteOptions | undefined,
-  ): Promise<DeleteResult> {
-    const isPrefix = typeof key === 'object' && key !== null && 'prefix' in key;
-    if (options?.ifRevision !== undefined) {
-      if (isPrefix) throw bad('ifRevision is a condition on one key');
-      const compares = [compare.modRevision(key, '=', checkRevision('ifRevision', options.ifRevision))];
-      const { revision, results } = await this.conditional(compares, op.delete(key), options);
-      const [result] = results;
-      // With ifRevision 0 the condition holds for a key that is absent, and nothing is deleted.
-      return { revision, deleted: result?.type === 'deleted' ? result.deleted : 0 };
-    }
-    if (isPrefix) return this.deleteRange({ prefix: toBytes(key.prefix) }, options);
+  async delete(key: KeyOrPrefix, options: DeleteOptions | undefined): Promise<DeleteResult> {
+    if (isPrefix(key)) return this.deleteRange({ ...key, prefix: toBytes(key.prefix, 'prefix') }, options);
+    if (isConditional(options))
+      return this.caller.trace('delete', key, () => deleteBy(this.transact, key, options));
     const task = { type: 'delete', key: toBytes(key), note: noteOf(options) } as const;
     checkKey(task.key);
-    return this.caller.submit(task, asDeleted, options);
+    return this.caller.submit(task, asDeleted, options, LEASE);
   }
 
-  async deleteRange(range: RangeOptions, options: DeleteRangeOptions = {}): Promise<DeleteResult> {
-    const { inParts = false, onPart = () => {} } = checkObject('options', options);
-    if (typeof inParts !== 'boolean') throw bad(`inParts: ${String(inParts)} is neither true nor false`);
+  async deleteRange(range: RangeOptions, given: DeleteRangeOptions = {}): Promise<DeleteResult> {
+    const whole = toDeleteRange(checkObject('range', range));
+    checkOptions(checkObject('options', given), LEASE);
+    // A reason or a time-out beside the bounds counts, too.
+    const options = { ...(range as DeleteRangeOptions), ...given };
+    const { inParts, onPart = () => {} } = options;
     if (typeof onPart !== 'function') throw bad('onPart: a function is expected');
     const note = noteOf(options);
-    const whole = toDeleteRange(checkObject('range', range));
     const deleteAtOnce = (part: KeyRange): Promise<DeleteResult> =>
-      this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, options);
-    if (!inParts) return deleteAtOnce(whole);
+      this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, sharedOf(options));
+    if (!checkFlag('inParts', inParts)) return deleteAtOnce(whole);
     return deleteInParts(this.reads, { range: whole, options, deleteAtOnce, onPart });
   }
 
   async add(key: Bytes, delta: number | bigint, options: MutationOptions | undefined): Promise<AddResult> {
     const parts = { compares: [], success: [op.add(key, delta)], failure: [] };
-    const { revision, results } = await this.transact(parts, options);
+    const { revision, results } = await this.caller.trace('add', key, () => this.transact(parts, options));
     const [result] = results;
     if (result?.type !== 'added')
       throw new KvdError('KVD_INTERNAL', 'the replica did not say what the sum is', 'unknown');
     return { revision, value: result.value };
   }
 
-  async transact(parts: TxnParts, options: MutationOptions | undefined): Promise<TxnResult> {
-    const {
-      compares = [],
-      ranges = [],
-      success = [],
-      failure = [],
-    } = checkObject<Partial<TxnParts>>('transaction', parts);
+  readonly transact: Transact = async (parts, options) => {
+    const names = ['compares', 'ranges', 'success', 'failure', 'type', 'origin'];
+    checkFields('a transaction has no field', checkObject('transaction', parts), names);
+    const { compares = [], ranges = [], success = [], failure = [] } = parts as Partial<TxnParts>;
     return this.caller.mutate({ type: 'txn', compares, ranges, success, failure }, asTxn, options);
-  }
+  };
 
   txn(): TxnBuilder {
-    return new TxnBuilder((parts, options) => this.transact(parts, options), [], [], []);
-  }
-
-  private async conditionalPut(key: Bytes, value: Bytes, options: PutOptions): Promise<PutResult> {
-    const { ifAbsent = false, ifRevision, lease, keepLease = false } = options;
-    if (typeof ifAbsent !== 'boolean') throw bad(`ifAbsent: ${String(ifAbsent)} is neither true nor false`);
-    const compares: Compare[] = [];
-    if (ifAbsent) compares.push(compare.absent(key));
-    if (ifRevision !== undefined)
-      compares.push(compare.modRevision(key, '=', checkRevision('ifRevision', ifRevision)));
-    const put = op.put(key, value, lease === undefined ? { keepLease } : { lease, keepLease });
-    const { revision } = await this.conditional(compares, put, options);
-    return { revision };
-  }
-
-  private async conditional(
-    compares: readonly Compare[],
-    operation: TxnOperation,
-    options: MutationOptions & { readonly ifRevision?: number },
-  ): Promise<TxnResult> {
-    const result = await this.transact({ compares, success: [operation], failure: [] }, options);
-    if (result.succeeded) return result;
-    const { ifRevision } = options;
-    const why = ifRevision ? `the key was not last changed by revision ${ifRevision}` : 'the key exists';
-    throw new KvdError('KVD_CONDITION_FALSE', why);
+    return new TxnBuilder(this.transact, [], [], []);
   }
 }
 
-function isConditional({ lease, keepLease, ifAbsent, ifRevision }: PutOptions): boolean {
-  if (lease !== undefined || (keepLease !== undefined && keepLease !== false)) return true;
-  return (ifAbsent !== undefined && ifAbsent !== false) || ifRevision !== undefined;
+/** A put as a transaction, with its lease and conditions. */
+export async function putBy(
+  transact: Transact,
+  key: Bytes,
+  value: Bytes,
+  options: PutOptions = {},
+): Promise<PutResult> {
+  const { lease, keepLease = false } = options;
+  const put = op.put(key, value, lease === undefined ? { keepLease } : { lease, keepLease });
+  const { revision } = await doIf(transact, key, put, options);
+  return { revision };
+}
+
+/** A deletion as a transaction, with its conditions. */
+export async function deleteBy(
+  transact: Transact,
+  key: KeyOrPrefix,
+  options: DeleteOptions = {},
+): Promise<DeleteResult> {
+  const { revision, results } = await (isPrefix(key)
+    ? transact({ compares: [], success: [op.deleteRange(key)], failure: [] }, options)
+    : doIf(transact, key, op.delete(key), options));
+  const [result] = results;
+  return { revision, deleted: result?.type === 'deleted' ? result.deleted : 0 };
+}
+
+async function doIf(
+  transact: Transact,
+  key: Bytes,
+  operation: TxnOperation,
+  options: PutOptions,
+): Promise<TxnResult> {
+  checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE]);
+  const { ifUnchanged, ifAbsent, ifRevision } = options;
+  const compares: Compare[] = [];
+  if ('ifUnchanged' in options) compares.push(compare.unchanged(key, ifUnchanged));
+  if (checkFlag('ifAbsent', ifAbsent)) compares.push(compare.absent(key));
+  if (ifRevision !== undefined)
+    compares.push(compare.modRevision(key, '=', checkRevision('ifRevision', ifRevision)));
+  const result = await transact({ compares, success: [operation], failure: [] }, sharedOf(options));
+  if (result.succeeded) return result;
+  const revision = ifUnchanged?.modRevision ?? ifRevision;
+  const why = revision ? `the key was not last changed by revision ${revision}` : 'the key exists';
+  throw new KvdError('KVD_CONDITION_FALSE', why);
+}
+
+function isPrefix(key: KeyOrPrefix): key is { readonly prefix: Bytes } {
+  return typeof key === 'object' && key !== null && 'prefix' in key;
+}
+
+function isConditional(options: Conditions | undefined): boolean {
+  if (options === undefined) return false;
+  const { ifAbsent, ifRevision } = checkObject('options', options);
+  return 'ifUnchanged' in options || checkFlag('ifAbsent', ifAbsent) || ifRevision !== undefined;
 }

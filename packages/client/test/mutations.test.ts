@@ -38,6 +38,13 @@ t.test('a transaction whose answer was lost is sent to another replica and done 
   t.same(cluster.replica(2).mutations.map(originOf).filter(Boolean), [2], 'the same number');
 });
 
+t.test('close() finishes a put that nobody has awaited, although it needs a session first', async (t) => {
+  const { kv } = await setUp(t, 1);
+  const put = kv.put('a', '0');
+  await kv.close();
+  t.same(await put, { revision: 1 });
+});
+
 t.test('a condition that does not hold is a certain answer', async (t) => {
   const { kv } = await setUp(t, 1);
   const { revision } = await kv.put('a', '0');

@@ -175,6 +175,8 @@ export class Context {
     try {
       return await connect({ ...where, ...who, timeoutMs, consistency, ...limit, signal: gone.signal });
     } catch (error) {
+      // The option is one of programs. kvctl gives up at once unless it has a --timeout.
+      if (error instanceof KvdError) error.message = error.message.replace(/; [^;]*failFast.*/, '');
       throw gone.signal.aborted ? gone.signal.reason : error;
     } finally {
       clearTimeout(timer);

@@ -17,6 +17,8 @@ export interface FirstConnectionOptions {
   readonly timeoutMs: number;
   /** Does the time that a slow name service takes count toward the time-out? */
   readonly countsLookups: boolean;
+  /** Is it over as soon as every endpoint has failed once? */
+  readonly failsFast: boolean;
   readonly signal: AbortSignal | undefined;
 }
 
@@ -28,7 +30,7 @@ export interface FirstConnectionOptions {
 export async function firstConnection(
   connector: Connector,
   now: () => number,
-  { timeoutMs, countsLookups, signal }: FirstConnectionOptions,
+  { timeoutMs, countsLookups, failsFast, signal }: FirstConnectionOptions,
 ): Promise<void> {
   let lastMs = now();
   let deadlineMs = lastMs + timeoutMs;
@@ -40,7 +42,7 @@ export async function firstConnection(
     if (nowMs - lastMs > HELD_UP_MS || (!countsLookups && connector.isLookingUp))
       deadlineMs += nowMs - lastMs;
     lastMs = nowMs;
-    const failure = failureOf(connector.roster.errors(), nowMs >= deadlineMs, timeoutMs);
+    const failure = failureOf(connector.roster.errors(), nowMs >= deadlineMs, timeoutMs, failsFast);
     if (failure !== null) throw failure;
     await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS));
   }
@@ -54,11 +56,13 @@ function failureOf(
   errors: ReadonlyMap<string, Error | undefined>,
   isLate: boolean,
   timeoutMs: number,
+  failsFast: boolean,
 ): KvdError | null {
   const codes = [...errors.values()].map((e) => (e instanceof KvdError ? e.code : undefined));
   const refusal = codes.find((code) => REFUSALS.includes(code));
   const isRefused = refusal !== undefined && codes.every((code) => code === refusal);
-  if (!isRefused && !isLate) return null;
+  const haveAllFailed = [...errors.values()].every((error) => error !== undefined);
+  if (!isRefused && !isLate && !(failsFast && haveAllFailed)) return null;
   const addresses = new Map<string, string[]>();
   for (const [address, error] of errors) {
     const what = error?.message ?? 'no answer';
@@ -66,7 +70,13 @@ function failureOf(
     addresses.set(reason, [...(addresses.get(reason) ?? []), address]);
   }
   const details = [...addresses].map(([reason, those]) => `${those.join(', ')}${reason}`);
-  const text = isRefused ? 'refused by every endpoint' : `no endpoint answered within ${timeoutMs} ms`;
+  const text = isRefused
+    ? 'refused by every endpoint'
+    : `no endpoint answered${isLate ? ` within ${timeoutMs} ms` : ''}`;
+  const hint =
+    !isRefused && !failsFast && haveAllFailed
+      ? '; they were tried again and again: failFast gives up at once'
+      : '';
   const code = isRefused ? refusal : 'KVD_UNAVAILABLE';
-  return new KvdError(code, `${text} (${details.join('; ')})`, 'not-done');
+  return new KvdError(code, `${text} (${details.join('; ')})${hint}`, 'not-done');
 }

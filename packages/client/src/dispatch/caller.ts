@@ -1,7 +1,11 @@
 /**
- * Makes operations for the other parts of the client: encodes commands, checks options and fills in defaults.
+ * Makes operations for the other parts of the client: encodes commands, checks options and fills in defaults. Tells
+ * tracers of each operation, and gives errors the stack of the program.
  */
+import { tracingChannel } from 'node:diagnostics_channel';
 import {
+  type Bytes,
+  checkOptions,
   type Command,
   type Consistency,
   encodeCommand,
@@ -11,18 +15,11 @@ import {
   type Origin,
   type Response,
 } from '@kvd/protocol';
+import { utf8 } from '../bytes.js';
 import type { Dispatcher } from './dispatcher.js';
 import { Operation, type Task, withCause } from './operation.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
-import {
-  bad,
-  checkConsistency,
-  checkNames,
-  checkSignal,
-  checkTimeout,
-  noteOf,
-  type Settings,
-} from '../checks.js';
+import { bad, checkConsistency, checkSignal, checkTimeout, noteOf, type Settings } from '../checks.js';
 
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
 
@@ -37,7 +34,26 @@ export type RepeatableCommand = Extract<
   { type: 'lease-keep-alive' | 'compact' | 'outcome' | 'keyed-outcome' }
 >;
 
+/** What the tracing channel `kvd:request` tells of an operation. Node.js adds `result` or `error`. */
+export interface TracedRequest {
+  /** Such as put, get, delete, txn, scan (for each page) or lease-grant. */
+  readonly operation: string;
+  /** The key, or the first one of a range, as text. */
+  readonly key: string | undefined;
+  /** HOST:PORT of the replica that is asked; at the end, of the one that was asked last. */
+  endpoint: string | undefined;
+}
+
+const requests = tracingChannel<TracedRequest>('kvd:request');
+
 export class Caller {
+  /** True while a traced call begins. The operations that it is made of are not traced again. */
+  private isTracing = false;
+  /** The number of mutations under way that began before finishWrites(). */
+  private writing = 0;
+  /** Set by finishWrites(). */
+  private onWritten: (() => void) | null = null;
+
   constructor(
     readonly dispatcher: Dispatcher,
     readonly settings: Settings,
@@ -53,11 +69,8 @@ export class Caller {
     options: MutationOptions | undefined,
   ): Promise<T> {
     const bytes = encoded({ ...command, origin: NO_ORIGIN });
-    const answer = this.submit(
-      { type: 'numbered', command: bytes, note: noteOf(options) },
-      interpret,
-      options,
-    );
+    const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
+    const answer = this.submit(task, interpret, options, [], command.type);
     return levelOfCommand(bytes) === 0 ? answer : answer.catch(refuseOlder);
   }
 
@@ -66,38 +79,99 @@ export class Caller {
     interpret: (response: Response) => T,
     options: OperationOptions | undefined,
   ): Promise<T> {
-    return this.submit({ type: 'repeatable', command: encoded(command) }, interpret, options);
+    return this.submit(
+      { type: 'repeatable', command: encoded(command) },
+      interpret,
+      options,
+      [],
+      command.type,
+    );
   }
 
-  /** Does the task within the time that the options give. Resolves with what `interpret` returns for the answer. */
+  /**
+   * Does the task within the time that the options give. Resolves with what `interpret` returns for the answer.
+   * `kept`: the conditions and bounds among the options that the task keeps. `name` is for tracers and messages.
+   */
   submit<T>(
     task: Task,
     interpret: (response: Response) => T,
     options: OperationOptions | undefined,
+    kept?: readonly string[],
+    name: string = task.type,
   ): Promise<T> {
-    checkNames(options);
+    checkOptions(options, kept);
     const { dispatcher, settings } = this;
     const timeoutMs =
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
     const signal = checkSignal(options?.signal);
-    return new Promise<T>((resolve, reject) => {
+    const key =
+      'key' in task ? task.key : 'from' in task && typeof task.from === 'object' ? task.from : undefined;
+    const isAwaited = 'note' in task && this.onWritten === null;
+    const begin = (resolve: (result: T | Promise<T>) => void): void => {
+      const end = (result: T | Promise<T>): void => {
+        resolve(result);
+        if (isAwaited && --this.writing === 0) this.onWritten?.();
+      };
+      const onError = (error: KvdError): void => {
+        if (error.code === 'KVD_CLOSED' && dispatcher.over.aborted)
+          error.message = `the client was closed before ${name}${key ? ` '${utf8(key)}'` : ''} had ended`;
+        end(withProgramStack(error));
+      };
       const onAnswer = (response: Response): void => {
         try {
-          resolve(interpret(response));
+          end(interpret(response));
         } catch (error) {
-          reject(error);
+          onError(error as KvdError);
         }
       };
       dispatcher.begin(
-        new Operation(task, timeoutMs, dispatcher.now() + timeoutMs, onAnswer, reject),
+        new Operation(task, timeoutMs, dispatcher.now() + timeoutMs, onAnswer, onError),
         signal,
       );
+      if (isAwaited) this.writing += 1;
+    };
+    return this.trace(name, key, () => new Promise<T>(begin));
+  }
+
+  /** Runs a call, and tells of it on the tracing channel if anybody listens. */
+  trace<T>(operation: string, key: Bytes | undefined, call: () => Promise<T>): Promise<T> {
+    if (this.isTracing || !requests.hasSubscribers) return call();
+    const { connector } = this.dispatcher;
+    const text = typeof key === 'object' ? utf8(key) : key;
+    const request: TracedRequest = { operation, key: text, endpoint: connector.current?.address };
+    return requests.tracePromise(async () => {
+      try {
+        this.isTracing = true;
+        const answer = new Promise<T>((resolve) => resolve(call()));
+        this.isTracing = false;
+        return await answer;
+      } finally {
+        request.endpoint = connector.current?.address ?? request.endpoint;
+      }
+    }, request);
+  }
+
+  /** Resolves when the mutations that are under way now have ended. Call it once. */
+  finishWrites(): Promise<void> {
+    return new Promise((resolve) => {
+      this.onWritten = resolve;
+      if (this.writing === 0) resolve();
     });
   }
 
   consistency(options: ReadOptions | undefined): Consistency {
     return checkConsistency(options?.consistency ?? this.settings.consistency);
   }
+}
+
+/**
+ * Rejects with an error that was made where an answer arrived. Its stack is taken again once the promise of the call
+ * follows this one, because V8 then lists the functions that await it. Calls that succeed pay nothing for this.
+ */
+async function withProgramStack(error: Error): Promise<never> {
+  await new Promise<void>((resolve) => queueMicrotask(resolve));
+  Error.captureStackTrace(error);
+  throw error;
 }
 
 /**

@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { type Bytes, ownedBytes } from '../bytes.js';
 import { bad, checkObject } from '../checks.js';
-import type { Entry } from '../entry.js';
+import { type Entry, toValue, type Value } from '../entry.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
 import { Membership } from './membership.js';
@@ -15,13 +15,9 @@ export interface JoinOptions extends MutationOptions {
   readonly ttlMs?: number;
 }
 
-/** A member as others see it. */
-export interface Member {
+/** A member as others see it, with the value that it joined with. */
+export interface Member extends Value {
   readonly id: string;
-  /** The value that it joined with. */
-  readonly value: Uint8Array;
-  /** The value as UTF-8 text. */
-  readonly text: () => string;
 }
 
 const TTL_MS = 10_000;
@@ -46,15 +42,20 @@ export class Group {
   async join(options: JoinOptions = {}): Promise<Membership> {
     const { value = '', ttlMs = TTL_MS, ...rest } = checkObject('options', options);
     const id = randomBytes(8).toString('hex');
-    return Membership.enter(this.parts, { id, key: this.prefix + id, value: ownedBytes(value), ttlMs }, rest);
+    return Membership.enter(
+      this.parts,
+      { id, key: this.prefix + id, value: ownedBytes(value, 'value'), ttlMs },
+      rest,
+    );
   }
 
   /** All members, in the order in which they joined. */
   async members(options: OperationOptions = {}): Promise<Member[]> {
-    const found: Entry[] = [];
-    const reads = { ...options, prefix: this.prefix, consistency: 'linearizable' } as const;
-    for await (const { entries } of this.parts.reads.pages(reads)) found.push(...entries);
-    return this.toMembers(found);
+    const { entries } = await this.parts.reads.all(
+      { prefix: this.prefix, consistency: 'linearizable' },
+      options,
+    );
+    return this.toMembers(entries);
   }
 
   /**
@@ -70,10 +71,6 @@ export class Group {
     const own = entries.filter(({ key, lease }) => lease !== 0 && ID.test(key.slice(this.prefix.length)));
     return own
       .sort((a, b) => a.createRevision - b.createRevision)
-      .map((entry) => ({
-        id: entry.key.slice(this.prefix.length),
-        value: entry.value,
-        text: () => entry.text(),
-      }));
+      .map(({ key, value }) => ({ id: key.slice(this.prefix.length), ...toValue(value, `'${key}'`) }));
   }
 }

@@ -1,8 +1,9 @@
 /** An entry of a journal as programs see it. */
 import type { JournalEntry as WireEntry } from '@kvd/protocol';
 import { copyBytes, utf8 } from '../bytes.js';
+import { parseValue, type Value } from '../entry.js';
 
-export class JournalEntry {
+export class JournalEntry implements Value {
   /** Its number in the journal, from 1 on. */
   readonly index: number;
   readonly value: Uint8Array;
@@ -25,5 +26,9 @@ export class JournalEntry {
   /** The value as UTF-8 text. */
   text(): string {
     return utf8(this.value);
+  }
+
+  json<T = unknown>(): T {
+    return parseValue(this.value, `entry ${this.index}`);
   }
 }

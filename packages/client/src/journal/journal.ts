@@ -10,7 +10,7 @@ import {
   TXN_OPERATIONS_MAX,
 } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import { bad, checkObject } from '../checks.js';
+import { bad, checkFields, checkObject, checkWhole } from '../checks.js';
 import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
@@ -82,6 +82,7 @@ export class Journal {
   /** Deletes the entries with numbers below `before`. The next entry gets the same number as without. */
   async trim(range: { readonly before: number }, options: MutationOptions = {}): Promise<DeleteResult> {
     const { before } = checkObject('trim', range);
+    checkFields('trim has no bound', range, ['before']);
     checkWhole('before', before);
     const prefix = journalPrefix(this.name);
     const keys = { from: prefix + journalDigits(0), to: prefix + journalDigits(before) };
@@ -136,8 +137,4 @@ function asIndex(response: Response): { readonly index: number } {
 function asPage(response: Response): JournalPage {
   if (response.type !== 'journal') throw unexpected(response, 'not-done');
   return response;
-}
-
-function checkWhole(name: string, value: number): void {
-  if (!Number.isSafeInteger(value) || value < 0) throw bad(`${name}: ${value} is not a whole number from 0`);
 }

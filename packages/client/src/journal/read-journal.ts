@@ -16,7 +16,7 @@ import {
   KvdError,
   readJournalOn,
 } from '@kvd/protocol';
-import { bad, checkSignal } from '../checks.js';
+import { bad, checkFlag, checkSignal } from '../checks.js';
 import type { ReadOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
 import { JournalEntry } from './journal-entry.js';
@@ -42,7 +42,7 @@ export async function* readJournal(
   const { from, follow = false, ...how } = options;
   if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
     throw bad(`from: ${from} is not the number of an entry; they begin with 1`);
-  if (typeof follow !== 'boolean') throw bad(`follow: ${String(follow)} is neither true nor false`);
+  checkFlag('follow', follow);
   const signal = checkSignal(how.signal);
   /** Has the program ended the loop? */
   const isLeft = (): boolean =>

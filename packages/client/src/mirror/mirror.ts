@@ -9,9 +9,9 @@
  *   leaders are killed, links are cut, and the reader sleeps past a compaction.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { ERRORS, KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { type Bytes, toKeys } from '../bytes.js';
-import { bad, checkObject, checkSignal } from '../checks.js';
+import { checkObject, sharedOf } from '../checks.js';
 import type { Entry } from '../entry.js';
 import type { OperationOptions, RangeOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
@@ -87,14 +87,12 @@ export class Mirror {
 
   /** @internal Resolves when the mirror is whole. */
   static async open(parts: Parts, options: MirrorOptions, feed: MirrorFeed = {}): Promise<Mirror> {
-    const { timeoutMs, signal, ...range } = checkObject('mirror', options);
-    checkSignal(signal);
-    const unknown = Object.keys(range).find((name) => !['prefix', 'from', 'to'].includes(name));
-    if (unknown !== undefined) throw bad(`there is no option '${unknown}'`);
+    checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
+    const { prefix, from, to } = options;
+    const range = { prefix, from, to } as RangeOptions;
     toKeys('mirror', range);
     const mirror = new Mirror(parts, range, feed);
-    const limits = { ...(timeoutMs !== undefined && { timeoutMs }), ...(signal !== undefined && { signal }) };
-    await mirror.load(limits, COMPACTIONS_MAX);
+    await mirror.load(sharedOf(options), COMPACTIONS_MAX);
     void mirror.follow();
     return mirror;
   }
@@ -186,15 +184,8 @@ export class Mirror {
    */
   private async readPresent(reads: OperationOptions): Promise<Present> {
     const limit = this.copy.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
-    const pages = this.parts.reads.pages({ ...this.range, ...reads, limit, keysOnly: true });
-    const keys: Entry[] = [];
-    let at = 0;
-    // A page may end early, and even be empty, though more keys follow.
-    for await (const { entries, revision } of pages) {
-      keys.push(...entries);
-      at = revision;
-    }
-    return { revision: at, keys: keys.length < limit ? keys : null };
+    const { entries, revision } = await this.parts.reads.all({ ...this.range, limit, keysOnly: true }, reads);
+    return { revision, keys: entries.length < limit ? entries : null };
   }
 
   /**
@@ -264,15 +255,10 @@ export class Mirror {
   /** Reads everything, at one revision. */
   private async load(options: OperationOptions, compactionsMax: number): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
-      const found: Entry[] = [];
-      let at = 0;
       try {
-        const pages = this.parts.reads.pages({ ...this.range, ...options, consistency: 'linearizable' });
-        for await (const { entries, revision } of pages) {
-          found.push(...entries);
-          at = revision;
-        }
-        this.copy.replace(found, at);
+        const asked = { ...this.range, consistency: 'linearizable', keysOnly: false } as const;
+        const { entries, revision } = await this.parts.reads.all(asked, options);
+        this.copy.replace(entries, revision);
         this.feed.onReplaced?.();
         return this.serve();
       } catch (error) {

@@ -66,7 +66,8 @@ export async function contend(
   const { what } = place;
   const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...rest } = options;
   // A refused fenced write returns this value, and the cluster keeps that result for retries.
-  if (toBytes(value).length > OWNER_BYTES_MAX) throw tooLarge(what, toBytes(value).length);
+  const { length } = toBytes(value, 'value');
+  if (length > OWNER_BYTES_MAX) throw tooLarge(what, length);
   if (signal?.aborted) throw withCause(new KvdError('KVD_CLOSED', `${what}: aborted`), signal.reason);
   if (timeoutMs !== undefined && !(timeoutMs > 0 && timeoutMs <= TIMEOUT_MS_MAX))
     throw bad(`timeoutMs: ${timeoutMs} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
@@ -207,9 +208,8 @@ class Contender {
     await this.parts.writes.transact(enter, { ...options, signal: this.givenUp });
   }
 
-  private async readQueue(): Promise<{ entries: Entry[]; revision: number }> {
-    const found: { entries: Entry[]; revision: number } = { entries: [], revision: 0 };
-    const pages = this.parts.reads.pages({
+  private readQueue(): Promise<{ entries: Entry[]; revision: number }> {
+    return this.parts.reads.all({
       prefix: this.place.prefix,
       keysOnly: true,
       consistency: 'linearizable',
@@ -217,11 +217,6 @@ class Contender {
       timeoutMs: TIMEOUT_MS_MAX,
       signal: this.givenUp,
     });
-    for await (const { entries, revision } of pages) {
-      found.entries.push(...entries);
-      found.revision = revision;
-    }
-    return found;
   }
 
   private async waitForEndOf(key: string, revision: number): Promise<void> {

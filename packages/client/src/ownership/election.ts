@@ -3,8 +3,8 @@
  */
 import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { isTimeout } from '../dispatch/abort.js';
-import { type Bytes, utf8 } from '../bytes.js';
-import type { Entry } from '../entry.js';
+import type { Bytes } from '../bytes.js';
+import { type Entry, toValue, type Value } from '../entry.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { bad } from '../checks.js';
@@ -16,14 +16,10 @@ import type { Writes } from '../writes.js';
 
 export type CampaignOptions = ContendOptions;
 
-/** The current leader, as others see it. */
-export interface Leader {
+/** The current leader, as others see it, with the value that it campaigned with or proclaimed last. */
+export interface Leader extends Value {
   /** Fencing token. Each leader has a higher one than those before it. */
   readonly token: number;
-  /** The value that it campaigned with, or proclaimed last. */
-  readonly value: Uint8Array;
-  /** The value as UTF-8 text. */
-  text(): string;
   /** The leader's key in the cluster. */
   readonly key: string;
 }
@@ -168,15 +164,8 @@ export class Election {
     );
   }
 
-  private async candidates(
-    options: ReadOptions | undefined,
-  ): Promise<{ entries: Entry[]; revision: number }> {
-    const found: { entries: Entry[]; revision: number } = { entries: [], revision: 0 };
-    for await (const page of this.parts.reads.pages({ ...options, prefix: this.prefix })) {
-      found.entries.push(...page.entries);
-      found.revision = page.revision;
-    }
-    return found;
+  private candidates(options: ReadOptions | undefined): Promise<{ entries: Entry[]; revision: number }> {
+    return this.parts.reads.all({ prefix: this.prefix }, options);
   }
 }
 
@@ -209,5 +198,5 @@ function isSame(a: Candidate | undefined, b: Candidate | undefined): boolean {
 function toLeader(candidate: Candidate | undefined): Leader | undefined {
   if (candidate === undefined) return undefined;
   const { key, createRevision: token, value } = candidate;
-  return { key, token, value, text: () => utf8(value) };
+  return { key, token, ...toValue(value, `'${key}'`) };
 }

@@ -1,13 +1,13 @@
 /**
  * Writes that the cluster does only while their writer is the owner of a lock or an office (ownership.ts).
  */
-import { KvdError, type TxnOperation, type TxnParts } from '@kvd/protocol';
+import { KvdError } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import type { MutationOptions } from '../options.js';
+import type { DeleteOptions, PutOptions } from '../options.js';
 import { bad } from '../checks.js';
 import type { Ownership } from './ownership.js';
-import { op, TxnBuilder, type TxnResult } from '../txn.js';
-import type { Writes } from '../writes.js';
+import { op, type Transact, TxnBuilder } from '../txn.js';
+import { deleteBy, type KeyOrPrefix, putBy, type Writes } from '../writes.js';
 import type { DeleteResult, PutResult } from '../results.js';
 
 /**
@@ -41,26 +41,13 @@ export abstract class Fenced {
   }
 
   /** As kv.put(), as long as this client is the owner. */
-  async put(
-    key: Bytes,
-    value: Bytes,
-    options: MutationOptions & { readonly lease?: number } = {},
-  ): Promise<PutResult> {
-    const { lease, ...rest } = options;
-    const { revision } = await this.fence(op.put(key, value, lease === undefined ? {} : { lease }), rest);
-    return { revision };
+  put(key: Bytes, value: Bytes, options?: PutOptions): Promise<PutResult> {
+    return putBy(this.transact, key, value, options);
   }
 
   /** As kv.delete(), as long as this client is the owner. */
-  async delete(
-    key: Bytes | { readonly prefix: Bytes },
-    options: MutationOptions = {},
-  ): Promise<DeleteResult> {
-    const isPrefix = typeof key === 'object' && key !== null && 'prefix' in key;
-    const operation = isPrefix ? op.deletePrefix(key.prefix) : op.delete(key);
-    const { revision, results } = await this.fence(operation, options);
-    const [result] = results;
-    return { revision, deleted: result?.type === 'deleted' ? result.deleted : 0 };
+  delete(key: KeyOrPrefix, options?: DeleteOptions): Promise<DeleteResult> {
+    return deleteBy(this.transact, key, options);
   }
 
   /**
@@ -68,14 +55,10 @@ export abstract class Fenced {
    * the ownership is lost.
    */
   txn(): TxnBuilder {
-    return new TxnBuilder((parts, options) => this.transact(parts, options), [], [], []);
+    return new TxnBuilder(this.transact, [], [], []);
   }
 
-  private fence(operation: TxnOperation, options: MutationOptions): Promise<TxnResult> {
-    return this.transact({ compares: [], success: [operation], failure: [] }, options);
-  }
-
-  private async transact(parts: TxnParts, options: MutationOptions | undefined): Promise<TxnResult> {
+  private readonly transact: Transact = async (parts, options) => {
     if (parts.failure.some(({ type }) => type !== 'get'))
       throw bad('the else of a fenced transaction may only get');
     this.ownership.check();
@@ -88,5 +71,5 @@ export abstract class Fenced {
       throw new KvdError('KVD_INTERNAL', 'the replica did not say who the owner is', 'not-done');
     if (own.entry?.createRevision !== this.token) throw this.ownership.refused();
     return { ...result, results };
-  }
+  };
 }

@@ -2,7 +2,7 @@
 import type { Bytes } from '../bytes.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions } from '../options.js';
-import { bad, checkObject } from '../checks.js';
+import { bad, checkFlag, checkObject } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
 import type { Ownership, Parts } from './ownership.js';
 import { SHARED } from './queue.js';
@@ -57,9 +57,12 @@ export class Locks {
    */
   async acquire(name: string, options: LockOptions = {}): Promise<Lock> {
     if (typeof name !== 'string' || name === '') throw bad('a lock needs a name');
-    const { value = '', shared = false, ...rest } = checkObject('options', options);
-    if (typeof shared !== 'boolean') throw bad(`shared: ${String(shared)} is neither true nor false`);
-    const place = { prefix: `kvd/lock/${name}/`, what: `lock '${name}'`, room: shared ? SHARED : 1 };
+    const { value = '', shared, ...rest } = checkObject('options', options);
+    const place = {
+      prefix: `kvd/lock/${name}/`,
+      what: `lock '${name}'`,
+      room: checkFlag('shared', shared) ? SHARED : 1,
+    };
     const ownership = await contend(this.parts, place, value, rest);
     return new Lock(name, this.parts.writes, ownership);
   }

@@ -31,11 +31,9 @@ export async function readSnapshot(
   head: Head,
   options: OperationOptions,
 ): Promise<string | null> {
-  const found: Uint8Array[] = [];
   const prefix = `${places.snapshots}${head.id}/`;
-  for await (const { entries } of reads.pages({ ...options, prefix, consistency: 'linearizable' }))
-    found.push(...entries.map(({ value }) => value));
-  const bytes = Buffer.concat(found);
+  const { entries: found } = await reads.all({ prefix, consistency: 'linearizable' }, options);
+  const bytes = Buffer.concat(found.map(({ value }) => value));
   return found.length === head.parts && bytes.length === head.bytes ? bytes.toString() : null;
 }
 

@@ -1,7 +1,7 @@
 /** Events as programs see them, in watches and in the history. */
 import type { KvEvent } from '@kvd/protocol';
 import { copyBytes, utf8 } from '../bytes.js';
-import { Entry } from '../entry.js';
+import { Entry, parseValue } from '../entry.js';
 
 /** A change of one key. */
 export class WatchEvent {
@@ -42,6 +42,11 @@ export class WatchEvent {
   /** The value as UTF-8 text. Empty for a deletion. */
   text(): string {
     return this.value === undefined ? '' : utf8(this.value);
+  }
+
+  /** The value as JSON.parse() reads it. Undefined for a deletion. @throws SyntaxError The value is no JSON */
+  json<T = unknown>(): T | undefined {
+    return this.value && parseValue(this.value, `'${this.keyText()}'`);
   }
 }
 

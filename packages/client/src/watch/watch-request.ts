@@ -1,8 +1,8 @@
 /** Checks the options of a watch and fills in defaults. */
-import type { WatchRequest } from '@kvd/protocol';
+import { checkOptions, RANGE_OPTIONS, type WatchRequest } from '@kvd/protocol';
 import { toKeys } from '../bytes.js';
 import type { WatchOptions } from '../options.js';
-import { bad, checkNames, checkRevision } from '../checks.js';
+import { bad, checkRevision } from '../checks.js';
 import type { WatchBounds } from './watch.js';
 
 const BUFFER_EVENTS = 4096;
@@ -11,7 +11,7 @@ const BUFFER_BYTES = 8 * 1024 * 1024;
 
 /** @throws KvdError KVD_BAD_REQUEST: an option is not valid */
 export function toWatchRequest(options: WatchOptions): { request: WatchRequest; bounds: WatchBounds } {
-  checkNames(options);
+  checkOptions(options, [...RANGE_OPTIONS, 'key', 'fromRevision', 'lease']);
   const { fromRevision, previous = false, buffer = BUFFER_EVENTS, progress = false } = options;
   if (!Number.isSafeInteger(buffer) || buffer < 1)
     throw bad(`buffer: ${buffer} is not a whole number from 1`);

@@ -69,8 +69,9 @@ async function run(given: GivenOptions): Promise<never> {
 
 growHeapFreely();
 process.stderr.on('error', () => undefined);
-// A terminal and systemd send these to all processes of a program. The program decides when the replica ends.
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGUSR1'] as const) process.on(signal, () => undefined);
+// A terminal, systemd and nodemon send these to all processes of a program. The program decides when the replica ends.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGALRM', 'SIGUSR1', 'SIGUSR2'] as const)
+  process.on(signal, () => undefined);
 process.on('disconnect', stop);
 process.on('message', (message: ToReplica) => {
   if (message.type === 'start') run(message.options).catch(failWith);

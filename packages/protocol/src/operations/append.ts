@@ -46,7 +46,7 @@ export const append = {
     /** Adds an entry to a journal. A branch may have several of these for one journal. */
     append: (journal: string, value: Bytes): Append => {
       checkJournalName(journal);
-      return { type: 'append', journal, value: ownedBytes(value) };
+      return { type: 'append', journal, value: ownedBytes(value, 'value') };
     },
   },
 } satisfies OperationDescription<Append, AppendDone>;

@@ -23,21 +23,50 @@ export interface KeyRange {
   readonly to: Uint8Array;
 }
 
-/** Returns a Uint8Array as it is, without a copy. @throws KvdError KVD_BAD_REQUEST: neither text nor bytes */
-export function toBytes(input: Bytes): Uint8Array {
-  if (typeof input === 'string') return textBytes(input);
-  // Not instanceof: test runners have a realm with a Uint8Array of its own.
-  if (isUint8Array(input)) return input;
-  throw bad(`a key or value is a string or a Uint8Array, not ${input === null ? 'null' : typeof input}`);
+/** Options that bind no call, so that calls can share them. */
+const SHARED =
+  'timeoutMs signal principal reason consistency inParts onPart keysOnly previous buffer progress';
+/** Conditions and bounds. A call that does not keep one refuses it. */
+const BINDING =
+  'ifUnchanged ifUnchangedSince ifAbsent ifRevision lease keepLease revision fromRevision at dryRun key prefix from to limit reverse';
+const IS_BINDING: ReadonlyMap<string, boolean> = new Map(
+  [SHARED, BINDING].flatMap((names) => names.split(' ').map((name) => [name, names === BINDING] as const)),
+);
+
+export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
+
+/**
+ * Refuses what a call would ignore although it matters: conditions and bounds that are not among `kept`, and names
+ * that may be misspelt ones. Undefined and false ask for nothing, except as `ifUnchanged`.
+ *
+ * @throws KvdError KVD_BAD_REQUEST
+ */
+export function checkOptions(options: unknown, kept: readonly string[] = []): void {
+  // Array.map() passes a number in this place.
+  if (typeof options !== 'object' || Array.isArray(options)) return;
+  for (const name in options) {
+    const isBinding = IS_BINDING.get(name);
+    if (isBinding === undefined) throw bad(`there is no option '${name}'`);
+    if (!isBinding || kept.includes(name)) continue;
+    const value = (options as Record<string, unknown>)[name];
+    if ((value !== undefined && value !== false) || name === 'ifUnchanged')
+      throw bad(`this call cannot keep '${name}', so nothing was done`);
+  }
 }
 
 /**
- * Refuses half of a surrogate pair. UTF-8 has no form for it, so it would become U+FFFD, and different keys
- * the same one.
+ * Returns a Uint8Array as it is, without a copy. `what` names the input in messages.
+ * @throws KvdError KVD_BAD_REQUEST: neither text nor bytes
  */
-function textBytes(text: string): Uint8Array {
-  if (text.isWellFormed()) return Buffer.from(text, 'utf8');
-  throw bad('a key or value holds half of a surrogate pair, which is no text');
+export function toBytes(input: Bytes, what = 'key'): Uint8Array {
+  if (typeof input === 'string') {
+    if (input.isWellFormed()) return Buffer.from(input, 'utf8');
+    // UTF-8 has no form for it, so it would become U+FFFD, and different keys the same one.
+    throw bad(`the ${what} holds half of a surrogate pair, which is no text`);
+  }
+  // Not instanceof: test runners have a realm with a Uint8Array of its own.
+  if (isUint8Array(input)) return input;
+  throw bad(`the ${what} must be a string or a Uint8Array, not ${input === null ? 'null' : typeof input}`);
 }
 
 /** A copy that shares no memory with the caller's array or a received frame. */
@@ -46,8 +75,9 @@ export function copyBytes(bytes: Uint8Array): Uint8Array {
 }
 
 /** Bytes that the caller cannot change any more. */
-export function ownedBytes(input: Bytes): Uint8Array {
-  return typeof input === 'string' ? textBytes(input) : copyBytes(toBytes(input));
+export function ownedBytes(input: Bytes, what?: string): Uint8Array {
+  const bytes = toBytes(input, what);
+  return bytes === input ? copyBytes(bytes) : bytes;
 }
 
 /**
@@ -56,10 +86,10 @@ export function ownedBytes(input: Bytes): Uint8Array {
  */
 export function toRange(given: RangeOptions): KeyRange {
   // Copies: the range is used again for every page and every attempt, and the caller may reuse its arrays.
-  const prefix = copyBytes(toBytes(given.prefix ?? ''));
+  const prefix = copyBytes(toBytes(given.prefix ?? '', 'prefix'));
   const end = prefixEnd(prefix);
-  const from = copyBytes(toBytes(given.from ?? ''));
-  const to = copyBytes(toBytes(given.to ?? ''));
+  const from = copyBytes(toBytes(given.from ?? '', "bound 'from'"));
+  const to = copyBytes(toBytes(given.to ?? '', "bound 'to'"));
   // A replica would close the connection on longer ones.
   checkBound('prefix', prefix, KEY_BYTES_MAX);
   checkBound('from', from, KEY_BYTES_MAX);
@@ -71,6 +101,7 @@ const NO_RANGE = "deleteRange needs prefix, from or to; { prefix: '' } means eve
 
 /** The range of a deletion. A bound that is missing by mistake must not make it larger. */
 export function toDeleteRange(range: RangeOptions): KeyRange {
+  checkOptions(range, RANGE_OPTIONS);
   const { prefix, from, to } = range;
   if (prefix === undefined && from === undefined && to === undefined) throw bad(NO_RANGE);
   for (const [name, bound] of Object.entries({ prefix, from, to }))

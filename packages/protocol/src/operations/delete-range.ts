@@ -37,7 +37,7 @@ export const rangeDeletion = {
     deleteRange: (keys: RangeOptions): DeleteRange => ({ type: 'delete-range', ...toDeleteRange(keys) }),
     deletePrefix: (prefix: Bytes): DeleteRange => ({
       type: 'delete-range',
-      ...toRange({ prefix: toBytes(prefix) }),
+      ...toRange({ prefix: toBytes(prefix, 'prefix') }),
     }),
   },
 } satisfies OperationDescription<DeleteRange, DeleteDone>;

@@ -8,6 +8,7 @@ import type { JsonObject } from '../json/json-object.js';
 import { type Codec, codec, typed, Union, type Variants } from '../msgpack/codec.js';
 import type { Need } from '../rights/need.js';
 import { type Add, type AddDone, add } from './add.js';
+import { checkOptions } from './arguments.js';
 import { type Append, type AppendDone, append } from './append.js';
 import { type Delete, type DeleteDone, deletion } from './delete.js';
 import { type DeleteRange, rangeDeletion } from './delete-range.js';
@@ -175,4 +176,13 @@ type Together<Union> = (Union extends unknown ? (each: Union) => void : never) e
  * Operations of a transaction. A branch may change each key once. A get sees what the operations before it
  * did.
  */
-export const op = Object.assign({}, ...ALL.map(([, { build }]) => build)) as Together<Builders>;
+export const op = Object.fromEntries(
+  ALL.flatMap(([, { build }]) => Object.entries(build)).map(([name, build]) => [
+    name,
+    (...given: never[]) => {
+      // A program may give a condition to an operation that has no options.
+      checkOptions(given[build.length]);
+      return build(...given);
+    },
+  ]),
+) as Together<Builders>;

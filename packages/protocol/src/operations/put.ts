@@ -1,5 +1,5 @@
 /** Stores a value. */
-import { checkKeepLease, checkLease, type Bytes, ownedBytes } from './arguments.js';
+import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
 import type { LeaseId } from '../commands/parts.js';
 import { KvdError } from '../errors.js';
@@ -90,12 +90,15 @@ export const put = {
       key: Bytes,
       value: Bytes,
       options?: { readonly lease?: number; readonly keepLease?: boolean },
-    ): Put => ({
-      type: 'put',
-      key: ownedBytes(key),
-      value: ownedBytes(value),
-      lease: options?.lease === undefined ? 0 : checkLease(options.lease),
-      ...(checkKeepLease(options?.keepLease, options?.lease) && { keepLease: true }),
-    }),
+    ): Put => {
+      checkOptions(options, ['lease', 'keepLease']);
+      return {
+        type: 'put',
+        key: ownedBytes(key),
+        value: ownedBytes(value, 'value'),
+        lease: options?.lease === undefined ? 0 : checkLease(options.lease),
+        ...(checkKeepLease(options?.keepLease, options?.lease) && { keepLease: true }),
+      };
+    },
   },
 } satisfies OperationDescription<Put, PutDone>;

@@ -1,0 +1,142 @@
+/** Puts keys back as they were. restore.ts in `protocol` finds the changes, and says why that is safe. */
+import {
+  changedSince,
+  checkOptions,
+  type Entry as WireEntry,
+  type KeyToRestore,
+  KvdError,
+  noRestoreCounts,
+  type RestoreCounts,
+  restoreParts,
+  restoreReason,
+} from '@kvd/protocol';
+import { type Bytes, toKeys, utf8 } from './bytes.js';
+import { bad, checkFlag, checkRevision, sharedOf } from './checks.js';
+import type { KvdClient } from './client.js';
+import { Entry } from './entry.js';
+import type { MutationOptions } from './options.js';
+
+/** Give `key` or `prefix`, and `revision` or `at`. The time-out is for each step. */
+export interface RestoreOptions extends MutationOptions {
+  readonly key?: Bytes;
+  readonly prefix?: Bytes;
+  /** The keys become what they were after this revision. */
+  readonly revision?: number;
+  /** The keys become what they were at this time: a Date, or ms since 1970. */
+  readonly at?: Date | number;
+  /** Change nothing, and list what would be changed. Default: false. */
+  readonly dryRun?: boolean;
+  /** Do nothing if one of the keys was changed after this revision. A dry run tells which revision it has seen. */
+  readonly ifUnchangedSince?: number;
+  /** Take several transactions if one is not enough. Default: false, and KVD_TOO_LARGE is thrown. */
+  readonly inParts?: boolean;
+}
+
+export interface RestoreResult extends Readonly<RestoreCounts> {
+  /** The revision of the last transaction. After a dry run, the one that it has seen. */
+  readonly revision: number;
+  readonly transactions: number;
+  /** The revision of the state that was compared with the past. */
+  readonly ifUnchangedSince: number;
+  /** Only after a dry run: each key with the entry that it would get back, and the one that it has. */
+  readonly changes: readonly {
+    readonly type: 'put' | 'delete';
+    readonly key: string;
+    readonly entry: Entry | undefined;
+    readonly previous: Entry | undefined;
+  }[];
+}
+
+/** What kvctl does differently. */
+export interface RestoreWays {
+  /** The entries to put back, instead of those in the cluster's history. */
+  readonly past?: AsyncIterable<WireEntry> | undefined;
+  /** True if they are of another cluster, whose leases are other leases. */
+  readonly isForeign?: boolean;
+  /** Called with the keys of each transaction, after it. A dry run then lists none. */
+  readonly onPart?: (keys: readonly KeyToRestore[]) => Promise<void> | void;
+}
+
+/** @internal As kv.restore(). */
+export async function restoreWith(
+  kv: KvdClient,
+  options: RestoreOptions,
+  { past, isForeign = false, onPart }: RestoreWays = {},
+): Promise<RestoreResult> {
+  checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
+  const dryRun = checkFlag('dryRun', options.dryRun);
+  const shared = { ...sharedOf(options), consistency: 'linearizable' } as const;
+  const range = { ...toKeys('restore', options), ...shared };
+  const { at, ifUnchangedSince } = options;
+  if ((at === undefined) === (options.revision === undefined))
+    throw bad('restore needs either revision or at');
+  const wanted =
+    at === undefined
+      ? checkRevision('revision', options.revision)
+      : (await kv.revisionAt(at, shared)).revision;
+  // A read takes revision 0 for the present.
+  if (wanted === 0 && past === undefined) throw bad('nothing had been stored yet then');
+  const since = ifUnchangedSince ?? (await kv.revision(shared));
+
+  async function* read(revision: number): AsyncGenerator<WireEntry> {
+    for await (const { keyBytes, value, createRevision, modRevision, version, lease } of kv.scan({
+      ...range,
+      revision,
+    }))
+      yield { key: keyBytes, value, createRevision, modRevision, version, lease };
+  }
+  async function* keysChanged(): AsyncGenerator<Uint8Array> {
+    for await (const { events } of kv.history({ ...range, fromRevision: since + 1 }))
+      yield* events.map(({ key }) => key);
+  }
+  const refuseChanged = async (): Promise<void> => {
+    const changed = await changedSince(since, keysChanged());
+    if (changed !== null) throw new KvdError('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
+  };
+  const hasLease = async (lease: number): Promise<boolean> =>
+    !isForeign && (await kv.lease.show(lease, shared).catch(unlessForbidden)) !== undefined;
+
+  if (ifUnchangedSince !== undefined && !dryRun) await refuseChanged();
+  const counts = noRestoreCounts();
+  const source = { past: past ?? read(wanted), present: read(since), hasLease };
+  const reason = options.reason ?? restoreReason(wanted);
+  const changes: RestoreResult['changes'][number][] = [];
+  let [revision, transactions, restored] = [since, 0, 0];
+  try {
+    for await (const { keys, txn } of restoreParts(
+      source,
+      counts,
+      dryRun || checkFlag('inParts', options.inParts),
+    )) {
+      if (!dryRun) {
+        const result = await kv.transact(txn, { ...shared, reason });
+        if (!result.succeeded) {
+          await refuseChanged();
+          throw new KvdError(
+            'KVD_CONDITION_FALSE',
+            'one of the keys was changed meanwhile, so nothing was done',
+          );
+        }
+        ({ revision } = result);
+        restored += keys.length;
+      } else if (onPart === undefined) changes.push(...keys.map(toChange));
+      transactions += 1;
+      await onPart?.(keys);
+    }
+  } catch (error) {
+    if (restored > 0 && error instanceof KvdError)
+      error.message += `; ${restored} keys were restored before: run it again for the rest`;
+    throw error;
+  }
+  return { revision, ...counts, transactions, ifUnchangedSince: since, changes };
+}
+
+function toChange({ key, past, present }: KeyToRestore): RestoreResult['changes'][number] {
+  const [entry, previous] = [past, present].map((each) => (each === null ? undefined : new Entry(each)));
+  return { type: past === null ? 'delete' : 'put', key: utf8(key), entry, previous };
+}
+
+/** A token may not put keys under a lease of somebody else. */
+function unlessForbidden(error: unknown): undefined {
+  if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
+}
