@@ -161,6 +161,9 @@ importers:
       '@kvd/store':
         specifier: workspace:*
         version: link:../store
+      '@kvd/trials':
+        specifier: workspace:*
+        version: link:../trials
       '@peculiar/x509':
         specifier: ^3.1.0
         version: 3.1.0(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
@@ -351,6 +354,28 @@ importers:
       '@types/ws':
         specifier: ^8.18.2
         version: 8.18.2
+
+  packages/trials:
+    dependencies:
+      '@kvd/checker':
+        specifier: workspace:*
+        version: link:../checker
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      cli-progress:
+        specifier: ^3.12.0
+        version: 3.12.0
+      cli-table3:
+        specifier: ^0.6.5
+        version: 0.6.5
+    devDependencies:
+      '@types/cli-progress':
+        specifier: ^3.11.6
+        version: 3.11.6
 
 packages:
 

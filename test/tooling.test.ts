@@ -17,7 +17,8 @@ const root = fileURLToPath(new URL('..', import.meta.url));
 const arrows: Record<string, readonly string[]> = {
   test: ['client'],
   embed: ['client', 'kvd', 'protocol'],
-  kvctl: ['protocol', 'client', 'checker', 'health', 'store'],
+  kvctl: ['protocol', 'client', 'checker', 'health', 'store', 'trials'],
+  trials: ['protocol', 'client', 'checker'],
   kvd: ['paxos', 'protocol', 'replica', 'socket', 'store', 'transport', 'etcd'],
   etcd: ['protocol', 'replica'],
   sim: ['paxos', 'protocol', 'replica', 'store', 'checker'],

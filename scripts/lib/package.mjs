@@ -24,9 +24,9 @@ const PROGRAMS = {
   'inspect-main': 'packages/store/dist/rescue/recover/inspect-main.js',
   'password-thread': 'packages/kvd/dist/passwords/password-thread.js',
   'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
-  'metronome-thread': 'packages/kvctl/dist/bench/metronome-thread.js',
-  'lock-holder': 'packages/kvctl/dist/drill/tools/lock-holder.js',
-  'shifted-clock': 'packages/kvctl/dist/drill/tools/shifted-clock.js',
+  'metronome-thread': 'packages/trials/dist/bench/metronome-thread.js',
+  'lock-holder': 'packages/trials/dist/drill/tools/lock-holder.js',
+  'shifted-clock': 'packages/trials/dist/drill/tools/shifted-clock.js',
 };
 /** Packages that `lib/core.cjs` holds for all others, so that each class is there once. */
 const CORE = ['client', 'protocol', 'socket'];

@@ -9,7 +9,8 @@ import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
 /** Shifts the clock of a replica by the milliseconds in a file. */
-const SHIFTED_CLOCK = new URL('../../packages/kvctl/dist/drill/tools/shifted-clock.js', import.meta.url).href;
+const SHIFTED_CLOCK = new URL('../../packages/trials/dist/drill/tools/shifted-clock.js', import.meta.url)
+  .href;
 
 /** The words in a column of the board, a line for each replica. */
 type Picture = readonly string[];

@@ -5,11 +5,11 @@
 import { KvdError } from '@kvd/client';
 import { PassThrough } from 'node:stream';
 import t from 'tap';
-import { Meter } from '../src/bench/meter.js';
-import { ClosedLoop, OpenLoop } from '../src/bench/pacer.js';
-import { Progress } from '../src/bench/progress.js';
-import { benchFields, benchText } from '../src/bench/report.js';
-import { type BenchArgs, toSetting } from '../src/bench/setting.js';
+import { Meter } from '../../trials/src/bench/meter.js';
+import { ClosedLoop, OpenLoop } from '../../trials/src/bench/pacer.js';
+import { Progress } from '../../trials/src/bench/progress.js';
+import { benchFields, benchText } from '../../trials/src/bench/report.js';
+import { type BenchArgs, toSetting } from '../src/commands/bench-setting.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 

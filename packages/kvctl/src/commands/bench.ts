@@ -4,19 +4,26 @@
  */
 import type { KvdClient } from '@kvd/client';
 import { randomBytes } from 'node:crypto';
-import { KeySpace } from '../bench/keys.js';
-import { measure } from '../bench/measure.js';
-import { Meter } from '../bench/meter.js';
-import { Progress } from '../bench/progress.js';
-import { loadRecords, removeEntries, removeRecords } from '../bench/records.js';
-import { benchFields, benchText, type Target } from '../bench/report.js';
-import { type BenchArgs, type BenchSetting, toSetting } from '../bench/setting.js';
-import { Values } from '../bench/values.js';
+import { NotBegun, seededRandom } from '@kvd/trials';
+import {
+  benchFields,
+  type BenchSetting,
+  benchText,
+  KeySpace,
+  loadRecords,
+  measure,
+  Meter,
+  Progress,
+  removeEntries,
+  removeRecords,
+  type Target,
+  Values,
+} from '@kvd/trials/bench';
 import type { Context } from '../context.js';
-import { describeError, EXIT, type ExitCode } from '../errors.js';
-import { seededRandom } from '../random.js';
+import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
 import { askReplicas, textOf } from '../replicas.js';
 import { Stop } from '../stop.js';
+import { type BenchArgs, toSetting } from './bench-setting.js';
 
 /** Exits with 1 when no operation succeeded. When it is interrupted, it reports what it has measured. */
 export async function bench(context: Context, args: BenchArgs): Promise<ExitCode> {
@@ -33,6 +40,8 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
   let removed = true;
   try {
     exitCode = await loadAndMeasure(context, setting, clients, keys, progress, stop);
+  } catch (error) {
+    throw error instanceof NotBegun ? unavailable(error.message) : error;
   } finally {
     // From here on Ctrl-C ends kvctl at once.
     stop.end();

@@ -14,7 +14,7 @@ import { cutLinks, mendLinks, shownCuts, type Sides } from '../cluster/cuts.js';
 import { setFaults } from '../cluster/faults.js';
 import type { LocalCluster } from '../cluster/local-cluster.js';
 import type { Context } from '../context.js';
-import { DRILLS } from '../drill/catalogue.js';
+import { DRILLS } from '@kvd/trials/drill';
 import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';
 import { parseObject } from '../http.js';
 import { openExisting } from './cluster.js';

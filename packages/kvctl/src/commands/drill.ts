@@ -1,19 +1,26 @@
 /** `kvctl drill`: inflicts faults on a cluster of real processes under load, and judges what clients saw. */
+import { NotBegun, SEED_MAX } from '@kvd/trials';
+import {
+  type Drill,
+  type DrillResult,
+  DRILLS,
+  type DrillSetting,
+  LiveProgress,
+  reportPage,
+  resultLine,
+  resultText,
+  runDrill,
+  summaryText,
+  Templates,
+} from '@kvd/trials/drill';
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { Context } from '../context.js';
-import { DRILLS } from '../drill/catalogue.js';
-import { Templates } from '../drill/cluster/templates.js';
-import type { Drill } from '../drill/drill.js';
-import { LiveProgress } from '../drill/report/live-progress.js';
-import { reportPage } from '../drill/report/report-html.js';
-import { resultText, summaryText } from '../drill/report/report-text.js';
-import { type DrillResult, type DrillSetting, resultLine } from '../drill/report/result.js';
-import { runDrill } from '../drill/run-drill.js';
-import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
-import { SEED_MAX } from '../random.js';
+import { CliError, describeError, EXIT, type ExitCode, usage } from '../errors.js';
+import { MembersClient } from '../members/members-client.js';
+import { progressOf } from '../members/members-goal.js';
 import { exitCodeOfSignal } from '../stop.js';
 
 export interface DrillArgs {
@@ -115,7 +122,14 @@ async function runOne(
   if (reason !== null) return { ...setting, verdict: 'skipped', reason };
   const watcher = new LiveProgress(setting);
   try {
-    return await runDrill(drill, setting, { dir, templates, watcher });
+    return await runDrill(drill, setting, {
+      dir,
+      templates,
+      watcher,
+      members: { MembersClient, progressOf },
+    });
+  } catch (error) {
+    throw error instanceof NotBegun ? new CliError(EXIT.negative, 'KVCTL_DRILL', error.message) : error;
   } finally {
     watcher.clear();
   }

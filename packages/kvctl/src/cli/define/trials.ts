@@ -1,9 +1,8 @@
 /** The commands that try a cluster, or judge what one did: chaos, drills, measurements, recorded histories. */
 import { FORMATS } from '@kvd/checker/formats';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
-import { WORKLOAD_NAMES, workloadOf } from '../../bench/workloads.js';
+import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/trials';
 import { usage } from '../../errors.js';
-import { SEED_MAX } from '../../random.js';
 import {
   flag,
   fraction,

@@ -10,10 +10,9 @@ import { makeOperations, type Operations } from './operations.js';
 import { type Bounds, ClosedLoop, OpenLoop, type Pacer } from './pacer.js';
 import type { Phase, Progress } from './progress.js';
 import type { RunFacts } from './report.js';
-import type { BenchSetting } from './setting.js';
 import type { Values } from './values.js';
 import { Watchers } from './watchers.js';
-import { mixer } from './workloads.js';
+import { type BenchSetting, mixer } from './workloads.js';
 
 /** Time for the metronome's thread to start. */
 const BEGIN_MS = 100;

@@ -96,3 +96,24 @@ export function mixer(mix: Workload['mix'], random: () => number): () => Asked {
     return only;
   };
 }
+
+/** What a run does. */
+export interface BenchSetting {
+  readonly workload: Workload;
+  /** The rate of an open loop, in operations a second. Null: a closed loop. */
+  readonly rate: number | null;
+  readonly connections: number;
+  /** The number for all connections together. */
+  readonly inFlight: number;
+  readonly keys: number;
+  readonly valueBytes: number;
+  readonly warmUpMs: number;
+  /** Infinity: only the count ends the run. */
+  readonly durationMs: number;
+  /** Infinity: only time ends the run. */
+  readonly count: number;
+  readonly seed: number;
+  /** 0 for workloads without watchers. */
+  readonly watchers: number;
+  readonly keep: boolean;
+}

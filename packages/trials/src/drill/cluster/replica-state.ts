@@ -1,5 +1,5 @@
 /** Reads the state of a replica over HTTP, as far as drills need it. */
-import { httpCall } from '../../http.js';
+import { request } from '../http.js';
 
 /** From GET /v1/status. */
 export interface ReplicaState {
@@ -24,7 +24,7 @@ const ASK_MS = 1_000;
 /** Returns null when there is no answer within a second. */
 export async function askState(address: string): Promise<ReplicaState | null> {
   try {
-    const { status, body } = await httpCall('GET', address, '/v1/status', ASK_MS);
+    const { status, body } = await request(address, { method: 'GET', path: '/v1/status' }, ASK_MS);
     return status === 200 ? (JSON.parse(body) as ReplicaState) : null;
   } catch {
     return null;

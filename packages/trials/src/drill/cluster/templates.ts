@@ -1,6 +1,6 @@
 /** Founds an empty cluster on disk once. Every drill starts from a copy, and saves the founding. */
 import path from 'node:path';
-import { CliError, EXIT } from '../../errors.js';
+import { NotBegun } from '../../index.js';
 import { DrillCluster } from './drill-cluster.js';
 import { freePorts } from './free-ports.js';
 
@@ -17,7 +17,7 @@ export class Templates {
   constructor(private readonly dir: string) {}
 
   /**
-   * Returns the template for a number of replicas. @throws CliError (exit 1) when the cluster cannot be
+   * Returns the template for a number of replicas. @throws NotBegun when the cluster cannot be
    * founded
    */
   of(replicas: number): Promise<Template> {
@@ -37,7 +37,7 @@ export class Templates {
       await cluster.found();
     } catch (error) {
       const why = error instanceof Error ? error.message : String(error);
-      throw new CliError(EXIT.negative, 'KVCTL_DRILL', `no cluster of ${replicas} could be founded: ${why}`);
+      throw new NotBegun(`no cluster of ${replicas} could be founded: ${why}`);
     } finally {
       await cluster.close();
     }

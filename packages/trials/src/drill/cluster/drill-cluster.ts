@@ -5,14 +5,14 @@
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, cpSync, openSync, readFileSync, rmSync } from 'node:fs';
+import { closeSync, cpSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { makeDirectory } from '../../directory.js';
-import { kvdBin } from '../../paths.js';
+import { fileURLToPath } from 'node:url';
 import { freePorts } from './free-ports.js';
 import { askState, type ReplicaState } from './replica-state.js';
 
+const KVD = fileURLToPath(new URL('../../../../../bin/kvd', import.meta.url));
 const HOST = '127.0.0.1';
 const POLL_MS = 25;
 const FOUND_MS = 60_000;
@@ -59,7 +59,7 @@ export class DrillCluster {
     for (const id of this.founders) this.addresses.set(id, `${HOST}:${options.port + id - 1}`);
     this.ids = this.founders;
     this.endpoints = this.ids.map((id) => this.address(id));
-    makeDirectory(options.dir);
+    mkdirSync(options.dir, { recursive: true, mode: 0o700 });
     process.prependOnceListener('exit', this.killAll);
   }
 
@@ -119,7 +119,7 @@ export class DrillCluster {
     const log = openSync(this.logFile(id), 'a');
     const args = ['--id', String(id), ...this.wayIn(id), '--data', this.dataDir(id)];
     if (dial !== '') args.push('--dial', dial);
-    const child = spawn(process.execPath, [kvdBin, ...args], {
+    const child = spawn(process.execPath, [KVD, ...args], {
       env: { ...environment(), ...this.options.environment?.(id) },
       stdio: ['ignore', log, log],
     });

@@ -25,7 +25,7 @@ import { Load } from './load/load.js';
 import { OWN_PREFIX, SHARED_PREFIX } from './load/workload.js';
 import type { DataReport } from './model/report.js';
 import type { DrillResult, DrillSetting, FinishedDrill } from './report/result.js';
-import { type Injection, Stage } from './stage.js';
+import { type Injection, type MemberTools, Stage } from './stage.js';
 
 /** The longest pause of a cluster whose majority is always up and connected. */
 const GAP_MS_MAX = 5_000;
@@ -49,6 +49,7 @@ export interface RunOptions {
   /** The parent of the drill's scratch directory, which is removed when the drill passes. */
   readonly dir: string;
   readonly templates: Templates;
+  readonly members: MemberTools;
   readonly watcher: Watcher;
 }
 
@@ -56,7 +57,7 @@ const PROGRESS_MS = 200;
 /** The name of the recorded history in the scratch directory of a failed drill. */
 export const HISTORY_FILE = 'history.jsonl';
 
-/** @throws CliError when no cluster can be founded for the template */
+/** @throws NotBegun when no cluster can be founded for the template */
 export async function runDrill(
   drill: Drill,
   setting: DrillSetting,
@@ -70,7 +71,7 @@ export async function runDrill(
   const cluster = new DrillCluster({ ...template, dir, environment });
   const random = seededRandom(setting.seed);
   const network = await Network.open(cluster.ids, (id) => cluster.address(id), random);
-  const run = new Run(drill, setting, cluster, network, { dir, random, watcher: options.watcher });
+  const run = new Run(drill, setting, cluster, network, { ...options, dir, random });
   try {
     return await run.toTheEnd(template.dir);
   } catch (error) {
@@ -96,17 +97,14 @@ class Run {
     private readonly setting: DrillSetting,
     private readonly cluster: DrillCluster,
     private readonly network: Network,
-    private readonly parts: {
-      readonly dir: string;
-      readonly random: () => number;
-      readonly watcher: Watcher;
-    },
+    private readonly parts: RunOptions & { readonly random: () => number },
   ) {
     const { clients, seed, durationMs } = setting;
-    const { dir, random, watcher } = parts;
+    const { dir, random, watcher, members } = parts;
     const now = (): number => performance.now() - this.beganMs;
     this.load = new Load({ clients, seed, endpoints: cluster.endpoints, now });
     this.stage = new Stage({
+      members,
       cluster,
       network,
       load: this.load,

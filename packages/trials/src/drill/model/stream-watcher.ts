@@ -4,7 +4,7 @@
  */
 import http from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseObject } from '../../http.js';
+import { parseObject } from '../http.js';
 import { Sighting, type SeenEvent } from './sighting.js';
 
 const RETRY_PAUSE_MS = 50;

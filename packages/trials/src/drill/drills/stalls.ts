@@ -3,14 +3,12 @@ import { writeFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import path from 'node:path';
 import { connect } from '@kvd/client';
-import { httpCall } from '../../http.js';
 import { type Drill, FIVE_REPLICAS, rounds } from '../drill.js';
 import type { Stage } from '../stage.js';
 import { AbandonedLease } from '../tools/abandoned-lease.js';
 
 const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
-const CALL_MS = 1_000;
 const SEEN_MS = 5_000;
 const POLL_MS = 50;
 const CONNECT_MS = 20_000;
@@ -124,7 +122,7 @@ async function seesClock(stage: Stage, id: number, offsetMs: number): Promise<vo
   const deadlineMs = stage.now + SEEN_MS;
   let offBy = Number.NaN;
   while (stage.now < deadlineMs && !(Math.abs(offBy - offsetMs) < MINUTE_MS)) {
-    await httpCall('PUT', stage.cluster.address(id), '/v1/chaos', CALL_MS, { failRate: 0 });
+    await stage.call(id, 'PUT', '/v1/chaos', { failRate: 0 });
     await sleep(POLL_MS);
     const line = stage.cluster
       .log(id)

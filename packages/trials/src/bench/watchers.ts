@@ -1,7 +1,7 @@
 /** Watches all keys of a run. Each event is measured from the start of its put, which the value contains. */
 import type { KvdClient, Watch } from '@kvd/client';
-import { unavailable } from '../errors.js';
-import { anyAborted } from '../stop.js';
+import { once } from 'node:events';
+import { NotBegun } from '../index.js';
 import type { Meter } from './meter.js';
 import { stampOf } from './values.js';
 
@@ -15,7 +15,7 @@ export class Watchers {
   /**
    * Resolves once the cluster has begun every watch, or when `stop` fires.
    *
-   * @throws CliError unavailable when that takes longer than `timeoutMs`; KvdError when it refuses one
+   * @throws NotBegun when that takes longer than `timeoutMs`; KvdError when it refuses one
    */
   static async open(
     clients: readonly KvdClient[],
@@ -38,8 +38,8 @@ export class Watchers {
     const all = Promise.all(opened).then(() => {
       isOpen = true;
     });
-    await Promise.race([all, anyAborted(stop, late)]);
-    if (!isOpen && !stop.aborted) throw unavailable(`not all watches began within ${timeoutMs} ms`);
+    await Promise.race([all, fired(AbortSignal.any([stop, late]))]);
+    if (!isOpen && !stop.aborted) throw new NotBegun(`not all watches began within ${timeoutMs} ms`);
     return watchers;
   }
 
@@ -57,7 +57,7 @@ export class Watchers {
 
   /** Waits until all watchers have seen every acknowledged put, or until `stop` fires. Then closes them. */
   async end(stop: AbortSignal): Promise<void> {
-    const stopped = anyAborted(stop);
+    const stopped = fired(stop);
     while (this.behind > 0 && !stop.aborted) {
       const more = new Promise<void>((resolve) => {
         this.wake = resolve;
@@ -80,4 +80,8 @@ export class Watchers {
       this.meter.failed('event', performance.now(), error);
     }
   }
+}
+
+async function fired(signal: AbortSignal): Promise<void> {
+  if (!signal.aborted) await once(signal, 'abort');
 }

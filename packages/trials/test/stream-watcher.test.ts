@@ -2,7 +2,7 @@ import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'tap';
 import { StreamWatcher } from '../src/drill/model/stream-watcher.js';
-import { serve } from './serve.js';
+import { serve } from '../../kvctl/test/serve.js';
 
 const PIECE = 'x'.repeat(1024);
 const PIECES = 16 * 1024;

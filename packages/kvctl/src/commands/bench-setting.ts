@@ -1,8 +1,8 @@
 /** Checks the options of a run and fills in defaults that depend on other options. Pure. */
 import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
 import { usage } from '../errors.js';
-import { STAMP_BYTES } from './values.js';
-import { type Workload, type WorkloadName, workloadOf } from './workloads.js';
+import { workloadOf } from '@kvd/trials';
+import { type BenchSetting, STAMP_BYTES, type Workload, type WorkloadName } from '@kvd/trials/bench';
 
 export const DURATION_MS = 10_000;
 const IN_FLIGHT = { closed: 64, open: 1_024 };
@@ -26,26 +26,6 @@ export interface BenchArgs {
   readonly seed: number;
   readonly reads?: number | undefined;
   readonly watchers?: number | undefined;
-  readonly keep: boolean;
-}
-
-export interface BenchSetting {
-  readonly workload: Workload;
-  /** The rate of an open loop, in operations a second. Null: a closed loop. */
-  readonly rate: number | null;
-  readonly connections: number;
-  /** The number for all connections together. */
-  readonly inFlight: number;
-  readonly keys: number;
-  readonly valueBytes: number;
-  readonly warmUpMs: number;
-  /** Infinity: only the count ends the run. */
-  readonly durationMs: number;
-  /** Infinity: only time ends the run. */
-  readonly count: number;
-  readonly seed: number;
-  /** 0 for workloads without watchers. */
-  readonly watchers: number;
   readonly keep: boolean;
 }
 

@@ -1,9 +1,7 @@
 /** Drills with kvd's own chaos: replicas that compete for leadership, and roles that fail and are rebuilt. */
-import { httpCall } from '../../http.js';
 import { type Drill, FIVE_REPLICAS } from '../drill.js';
 import type { Stage } from '../stage.js';
 
-const CALL_MS = 1_000;
 const RATE = 0.25;
 const CHAOS_MS = 1_000;
 const RESTORE_MS = 10_000;
@@ -21,7 +19,7 @@ export const duellingProposers: Drill = {
     do {
       campaigns += 1;
       stage.inject(`replicas ${duellists.join(' and ')} campaign`);
-      await Promise.all(duellists.map((id) => call(stage, id, 'POST', '/v1/chaos/campaign')));
+      await Promise.all(duellists.map((id) => stage.call(id, 'POST', '/v1/chaos/campaign')));
       await stage.pause(100, 500);
     } while (!stage.isOver);
     const raised = (await highestBallot(stage)) - before;
@@ -62,7 +60,7 @@ async function highestBallot(stage: Stage): Promise<number> {
 }
 
 async function setAll(stage: Stage, settings: Readonly<Record<string, unknown>>): Promise<void> {
-  await Promise.all(stage.ids.map((id) => call(stage, id, 'PUT', '/v1/chaos', settings)));
+  await Promise.all(stage.ids.map((id) => stage.call(id, 'PUT', '/v1/chaos', settings)));
 }
 
 function killed(stage: Stage, before: readonly number[]): number {
@@ -71,15 +69,4 @@ function killed(stage: Stage, before: readonly number[]): number {
 
 function killsOf(stage: Stage, id: number): number {
   return stage.cluster.log(id).split('"event":"role-killed"').length - 1;
-}
-
-async function call(
-  stage: Stage,
-  id: number,
-  method: 'POST' | 'PUT',
-  path: string,
-  body?: unknown,
-): Promise<void> {
-  const answer = await httpCall(method, stage.cluster.address(id), path, CALL_MS, body);
-  if (answer.status !== 200) throw new Error(`replica ${id}: HTTP ${answer.status} ${answer.body.trim()}`);
 }

@@ -1,9 +1,7 @@
 /** Formats the result of a run as JSON and as text. Pure. */
 import Table from 'cli-table3';
-import { plural } from '../io/plural.js';
 import type { Figures, Meter } from './meter.js';
-import type { BenchSetting } from './setting.js';
-import type { Kind } from './workloads.js';
+import type { BenchSetting, Kind } from './workloads.js';
 
 /** The cluster that was measured. */
 export interface Target {
@@ -144,6 +142,10 @@ function headKinds(meter: Meter): readonly Kind[] {
 
 function number(value: number): string {
   return value.toLocaleString('en');
+}
+
+function plural(count: number, what: string): string {
+  return `${number(count)} ${what}${count === 1 ? '' : 's'}`;
 }
 
 function seconds(ms: number): string {

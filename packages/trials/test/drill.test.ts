@@ -13,7 +13,7 @@ import { reportPage } from '../src/drill/report/report-html.js';
 import { resultText, summaryText } from '../src/drill/report/report-text.js';
 import { type DrillResult, type FinishedDrill, resultLine } from '../src/drill/report/result.js';
 import { pick, seededRandom } from '../src/random.js';
-import { serve } from './serve.js';
+import { serve } from '../../kvctl/test/serve.js';
 
 const PEER = 'GET /peer HTTP/1.1\r\n';
 const CLIENT = 'GET /client HTTP/1.1\r\n';

@@ -8,7 +8,7 @@ import type { Completion } from '@kvd/checker';
 import { connect, type KvdClient, KvdError, type OperationName } from '@kvd/client';
 import { parseTxnJson } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseObject } from '../../http.js';
+import { type HttpCall, type HttpReply, NoReply, parseObject, request } from '../http.js';
 import { type DrillTxn, txnText } from '../model/calls.js';
 import type { TxnCompletion } from '../model/ledger.js';
 import type { DrillCall } from './workload.js';
@@ -117,45 +117,6 @@ function failureOf(error: unknown): Failure {
     error: `${code} ${message}`,
   } as const;
   return operationId === undefined ? failure : { ...failure, name: operationId };
-}
-
-interface HttpCall {
-  readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE';
-  readonly path: string;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: string;
-}
-
-interface HttpReply {
-  readonly status: number;
-  readonly headers: Headers;
-  readonly body: string;
-}
-
-/** There was no answer. */
-class NoReply extends Error {
-  constructor(
-    message: string,
-    /** False when the request certainly never reached the replica. */
-    readonly sent: boolean,
-  ) {
-    super(message);
-  }
-}
-
-/** @throws NoReply */
-async function request(address: string, { path, ...call }: HttpCall, timeoutMs: number): Promise<HttpReply> {
-  try {
-    const response = await fetch(`http://${address}${path}`, {
-      ...call,
-      signal: AbortSignal.timeout(timeoutMs),
-    });
-    return { status: response.status, headers: response.headers, body: await response.text() };
-  } catch (error) {
-    const { message, cause } = error as Error;
-    const why = cause instanceof Error ? cause.message : message;
-    throw new NoReply(why, !why.includes('ECONNREFUSED'));
-  }
 }
 
 /** Talks to one replica alone. `name` must be unique, because its idempotency keys begin with it. */

@@ -2,11 +2,13 @@
  * Gives a drill everything it works with: the cluster, its links, the load, random choices and time. Here it
  * also reports what it did and what it found.
  */
+import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pick } from '../random.js';
 import type { DrillCluster } from './cluster/drill-cluster.js';
 import type { Network } from './cluster/network.js';
 import type { ReplicaState } from './cluster/replica-state.js';
+import { request } from './http.js';
 import type { Load } from './load/load.js';
 
 /** Something that the drill did to the cluster. */
@@ -24,7 +26,24 @@ export interface Check {
   readonly detail: string;
 }
 
+/** Drills change members with the code of `kvctl member`, and so try it, too. */
+export interface MemberTools {
+  readonly MembersClient: new (
+    endpoints: readonly string[],
+    timeoutMs: number,
+  ) => {
+    ask(): Promise<MembersReport>;
+    request(query: MembersQuery): Promise<MembersReport>;
+  };
+  readonly progressOf: (
+    change: MemberChange,
+    report: MembersReport,
+    leaderBefore: number,
+  ) => { readonly isDone: boolean; readonly stage: string };
+}
+
 export interface StageParts {
+  readonly members: MemberTools;
   readonly cluster: DrillCluster;
   readonly network: Network;
   readonly load: Load;
@@ -35,6 +54,7 @@ export interface StageParts {
   readonly onInjection: (injection: Injection) => void;
 }
 
+const CALL_MS = 1_000;
 const LEADER_MS = 20_000;
 const READY_MS = 30_000;
 
@@ -47,7 +67,7 @@ export class Stage {
   readonly injections: Injection[] = [];
   readonly checks: Check[] = [];
 
-  constructor(private readonly parts: StageParts) {
+  constructor(readonly parts: StageParts) {
     ({
       cluster: this.cluster,
       network: this.network,
@@ -105,6 +125,17 @@ export class Stage {
   heal(): void {
     this.inject('links healed');
     this.network.heal();
+  }
+
+  /** Sends a request to a replica. @throws Error unless it succeeds */
+  async call(id: number, method: 'POST' | 'PUT', path: string, json?: object): Promise<void> {
+    const body = json === undefined ? '' : JSON.stringify(json);
+    const answer = await request(
+      this.cluster.address(id),
+      { method, path, headers: { 'content-type': 'application/json' }, body },
+      CALL_MS,
+    );
+    if (answer.status !== 200) throw new Error(`replica ${id}: HTTP ${answer.status} ${answer.body.trim()}`);
   }
 
   private named(ids: readonly number[]): string {

@@ -1,7 +1,5 @@
 /** Changes members for drills, and waits until each change is done. */
 import type { MemberChange, MemberReport, MembersReport } from '@kvd/protocol';
-import { MembersClient } from '../../members/members-client.js';
-import { progressOf } from '../../members/members-goal.js';
 import type { Stage } from '../stage.js';
 
 /** Long enough for an election in between. */
@@ -11,13 +9,13 @@ const DONE_MS = 30_000;
 
 /** Makes a change and waits until it is done. @throws Error when that takes too long */
 export async function changeMembers(stage: Stage, change: MemberChange): Promise<void> {
-  const client = new MembersClient(stage.cluster.endpoints, REQUEST_MS);
+  const client = new stage.parts.members.MembersClient(stage.cluster.endpoints, REQUEST_MS);
   await client.request({ change, plan: false, force: false });
   let missing = '';
   const isDone = await stage.cluster.waitFor(DONE_MS, async () => {
     const report = await ask(stage);
     if (report === null) return false;
-    const progress = progressOf(change, report, 0);
+    const progress = stage.parts.members.progressOf(change, report, 0);
     missing = progress.stage;
     return progress.isDone;
   });
@@ -71,7 +69,7 @@ export async function waitsForReadmit(stage: Stage, id: number): Promise<void> {
 /** Returns null when nobody answers. */
 async function ask(stage: Stage): Promise<MembersReport | null> {
   try {
-    return await new MembersClient(stage.cluster.endpoints, POLL_MS).ask();
+    return await new stage.parts.members.MembersClient(stage.cluster.endpoints, POLL_MS).ask();
   } catch {
     return null;
   }
