@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { StepOrder } from '@kvd/replica/order';
-import { type Bug, EXIT, hunt, main, ONCE_REAL_BUGS, PLANTED_BUGS, plant } from '@kvd/sim';
+import { type Bug, EXIT, hunt, main, ONCE_REAL_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
 import { type Test, test } from 'tap';
 import { boardAt, readTrace } from '../../packages/console/src/protocol/trace.js';
 
@@ -90,8 +90,8 @@ async function withBug(t: Test, bug: Bug, seed: number, ...more: string[]): Prom
   t.intercept(process.stdout, 'write', { value: (text: string) => written.push(text) > 0 });
   t.intercept(process.stderr, 'write', { value: () => true });
   const args = ['--seed', String(seed), '--replicas', String(bug.replicas), ...more];
-  if (bug.scenario !== null) args.push('--scenario', bug.scenario);
-  const code = await main(args, (plan, options) => plant(bug, plan, options));
+  if (bug.scenario !== undefined) args.push('--scenario', bug.scenario);
+  const code = await main(args, (plan, options) => simulate(plan, { ...options, parts: bug }));
   return { code, stdout: written.join(''), stderr: '' };
 }
 

@@ -13,14 +13,11 @@
  * - reference/: a plain model of the data, which the judges compare with
  * - bugs/: bugs that are planted to test the judges
  */
-export { type Bug, type Hunt, hunt, ONCE_REAL_BUGS, plant, PLANTED_BUGS } from './bugs/index.js';
-export { runSeeds, type SeedRange, type SeedResult } from './command/campaign.js';
-export { main, EXIT } from './command/main.js';
-export { planOf } from './plan-of.js';
-export type * from './parts.js';
-export * from './plan/plan.js';
-export { type Scenario, SCENARIOS } from './scenarios/index.js';
-export { shrink } from './command/shrink.js';
-export { simulate } from './run/simulate.js';
-export { Violation } from './judges/violation.js';
-export type { Outcome } from './run/outcome.js';
+export type { Bug } from './bugs/bug.js';
+export { hunt, PLANTED_BUGS } from './bugs/index.js';
+export { ONCE_REAL_BUGS } from './bugs/once-real.js';
+export { runSeeds } from './command/campaign.js';
+export { EXIT, main } from './command/main.js';
+export type { Parts } from './parts.js';
+export { simulate } from './run/world.js';
+export { planOf, SCENARIOS } from './scenarios/index.js';

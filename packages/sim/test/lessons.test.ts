@@ -3,7 +3,6 @@ import fs from 'node:fs';
 import { test } from 'tap';
 import type { Lesson } from '../../console/src/scenarios/lesson.js';
 import { PLANTED_BUGS } from '../src/bugs/index.js';
-import { Patches } from '../src/bugs/patches.js';
 import { LESSONS, tellLesson, type ToldLesson } from '../src/lessons/index.js';
 import { said, Story } from '../src/lessons/story.js';
 
@@ -47,7 +46,7 @@ for (const lesson of LESSONS) {
   test(`“${lesson.title}”: no replica with a wrong rule can play it`, async (t) => {
     const bug = PLANTED_BUGS.find(({ name }) => name === UNTRUE_WITH[lesson.name]);
     if (bug === undefined) throw new Error('no bug is named');
-    await t.rejects(tellLesson(lesson, bug.plant(new Patches())), /not true|right answers|never came about/);
+    await t.rejects(tellLesson(lesson, bug), /not true|right answers|never came about/);
   });
 }
 

@@ -2,14 +2,14 @@
 import { test } from 'tap';
 import { randomPlan } from '../src/plan/generate.js';
 import type { Fault, Plan } from '../src/plan/plan.js';
-import { planOf } from '../src/plan-of.js';
-import { simulate } from '../src/run/simulate.js';
+import { planOf } from '../src/scenarios/index.js';
+import { simulate } from '../src/run/world.js';
 
 test('two seeds of five have spare machines, with few witnesses and every kind of change', (t) => {
   const asked = new Set<string>();
   let withSpares = 0;
   for (let seed = 1; seed <= 500; seed++) {
-    const { replicas, spares, witnesses, acceptQuorum, drift, faults } = randomPlan({ seed, replicas: null });
+    const { replicas, spares, witnesses, acceptQuorum, drift, faults } = randomPlan(seed, null);
     if (spares > 0) withSpares += 1;
     if (replicas + spares > 9 || drift.length !== replicas + spares)
       t.fail(`seed ${seed}: too many machines`);

@@ -13,7 +13,7 @@ import { formatIndices, parseOptions } from '../src/command/options.js';
 import { type Plan, select } from '../src/plan/plan.js';
 import { Progress } from '../src/command/progress.js';
 import { Random } from '../src/run/random.js';
-import { SCENARIOS, scenarioPlan } from '../src/scenarios/index.js';
+import { planOf, SCENARIOS } from '../src/scenarios/index.js';
 import { shrink } from '../src/command/shrink.js';
 import { safety } from '../src/judges/violation.js';
 import type { Outcome } from '../src/run/outcome.js';
@@ -76,8 +76,8 @@ test('plans are the same every time, keep to their bounds and contain every kind
   const kinds = new Set<string>();
   const sizes = new Set<number>();
   for (let seed = 1; seed <= 300; seed++) {
-    const plan = randomPlan({ seed, replicas: null });
-    t.strictSame(randomPlan({ seed, replicas: null }), plan);
+    const plan = randomPlan(seed, null);
+    t.strictSame(randomPlan(seed, null), plan);
     sizes.add(plan.replicas);
     for (const { kind, atMs } of plan.faults) {
       kinds.add(kind);
@@ -89,15 +89,15 @@ test('plans are the same every time, keep to their bounds and contain every kind
     [1, 2, 3, 4, 5, 6, 7, 8, 9],
   );
   t.equal(kinds.size, 20, [...kinds].join(' '));
-  t.equal(randomPlan({ seed: 1, replicas: 6 }).replicas, 6);
+  t.equal(randomPlan(1, 6).replicas, 6);
   t.end();
 });
 
 test('a scenario has the replicas that it needs, faults and operations', (t) => {
   for (const scenario of SCENARIOS) {
     for (let seed = 1; seed <= 30; seed++) {
-      const { replicas, faults, operations } = scenarioPlan(scenario, seed, null);
-      if (replicas < scenario.replicasMin) t.fail(`${scenario.name} with ${replicas}`);
+      const { replicas, faults, operations } = planOf(seed, null, scenario.name);
+      if (replicas < (scenario.replicasMin ?? 3)) t.fail(`${scenario.name} with ${replicas}`);
       if (scenario.name !== 'bad-network' && faults.length === 0) t.fail(`${scenario.name} without a fault`);
       if (operations.length === 0) t.fail(`${scenario.name} without operations`);
     }
@@ -222,7 +222,7 @@ test('a long frame is seen arriving until its sender dies or the connection ends
 
 test('a failing run is shrunk to the faults and operations that it needs', async (t) => {
   const plan: Plan = {
-    ...randomPlan({ seed: 1, replicas: 3 }),
+    ...randomPlan(1, 3),
     faults: Array.from({ length: 20 }, (_, i) => ({ kind: 'campaign', replica: 1, atMs: i })),
     operations: Array.from({ length: 50 }, (_, i) => ({
       atMs: i,
@@ -247,7 +247,7 @@ test('a failing run is shrunk to the faults and operations that it needs', async
 });
 
 test('shrinking does not accept another failure', async (t) => {
-  const plan = randomPlan({ seed: 2, replicas: 3 });
+  const plan = randomPlan(2, 3);
   const run = (part: Plan) =>
     Promise.resolve({
       ...outcomeOf(part, true),

@@ -19,14 +19,12 @@ import {
 } from '@kvd/paxos';
 import type { Parts } from '../parts.js';
 
-type Core = typeof PaxosNode;
-
 /** Makes all replicas go by these rules instead of the right ones. */
 export function withRules(rules: Partial<Rules>): Parts {
   return { core: (options, log) => new PaxosNode({ ...options, rules }, log) };
 }
 
-export function withCore(BrokenCore: Core): Parts {
+export function withCore(BrokenCore: typeof PaxosNode): Parts {
   return { core: (options, log) => new BrokenCore(options, log) };
 }
 
@@ -44,35 +42,27 @@ export function withHistory(
   };
 }
 
-/** Changes each message before the core hears it. */
-export function hearing(change: (message: Message) => Message): Core {
-  return class extends PaxosNode {
-    override step(input: Input): void {
-      super.step(input.type === 'message' ? { ...input, message: change(input.message) } : input);
-    }
-  };
+/** Changes each input before the core hears it. */
+export function hearing(change: (input: Input) => Input): Parts {
+  return withCore(
+    class extends PaxosNode {
+      override step(input: Input): void {
+        super.step(change(input));
+      }
+    },
+  );
 }
 
-/** Changes each message that waits for a write. */
-export function promising(change: (message: Message) => Message): Core {
-  return class extends PaxosNode {
-    override takeReady(): Ready | null {
-      const ready = super.takeReady();
-      if (ready === null) return null;
-      const sendAfterPersist = ready.sendAfterPersist.map(({ to, message }) => ({
-        to,
-        message: change(message),
-      }));
-      return { ...ready, sendAfterPersist };
-    }
-  };
-}
-
-/** Treats every marker as if it were higher than all before. */
-export class MarkerBlindCore extends PaxosNode {
-  override step(input: Input): void {
-    const isHeard = input.type === 'message' || input.type === 'marker-heard';
-    super.step(isHeard ? { ...input, marker: Number.MAX_SAFE_INTEGER } : input);
+/** Leaves the last entry out of each promise. */
+export class HidingCore extends PaxosNode {
+  override takeReady(): Ready | null {
+    const ready = super.takeReady();
+    if (ready === null) return null;
+    const sendAfterPersist = ready.sendAfterPersist.map(({ to, message }) => ({
+      to,
+      message: message.type === 'promise' ? { ...message, accepted: message.accepted.slice(0, -1) } : message,
+    }));
+    return { ...ready, sendAfterPersist };
   }
 }
 
@@ -86,8 +76,11 @@ export class DiskBlindCore extends PaxosNode {
   }
 
   override step(input: Input): void {
-    const isHeard = input.type === 'message' || input.type === 'marker-heard';
-    super.step(isHeard ? { ...input, from: this.memberWithNumberOf(input.from) } : input);
+    super.step(
+      input.type === 'message' || input.type === 'marker-heard'
+        ? { ...input, from: this.memberWithNumberOf(input.from) }
+        : input,
+    );
   }
 
   private memberWithNumberOf(identity: Identity): Identity {

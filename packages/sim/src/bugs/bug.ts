@@ -1,19 +1,105 @@
-/** A planted bug: its name, what it gets wrong, and the parts that get it wrong. */
+/**
+ * What a planted bug is, and how it replaces methods of the product. The core and the replica have public places for
+ * that: `Rules`, and the methods of their parts. The store has none, so the private parts that bugs use are declared
+ * here.
+ */
+import type { CommandResult, LeaseId, TxnCommand } from '@kvd/protocol';
+import type { KvState } from '@kvd/store';
 import type { Parts } from '../parts.js';
-import type { Patches } from './patches.js';
 
-export interface Bug {
+/** A name, what goes wrong, the runs that show it, and the parts that get it wrong. */
+export interface Bug extends Parts {
   readonly name: string;
   readonly title: string;
-  /** The size of the cluster that shows the bug; null: any. */
-  readonly replicas: number | null;
-  /** The scenario that shows the bug; null: any seed may show it. */
-  readonly scenario: string | null;
+  /** The size of the cluster that shows the bug. Absent: any. */
+  readonly replicas?: number;
+  /** The scenario that shows the bug. Absent: any seed may show it. */
+  readonly scenario?: string;
   /**
    * For a rare bug, the seed that showed it last. It is tried before all others, and replaced when runs have
    * changed.
    */
   readonly seed?: number;
-  /** Makes the parts for one run. The patches are undone after it. */
-  readonly plant: (patches: Patches) => Parts;
 }
+
+/** Makes the method that takes the place of `original`, for a call on `self`. */
+type Wrapper<T, Name extends keyof T> = (original: T[Name], self: T) => T[Name];
+type Method = (...args: unknown[]) => unknown;
+
+/** Replaces a method of an object. Returns a function that puts the original back. */
+export function wrap<T, Name extends keyof T>(owner: T, name: Name, wrapper: Wrapper<T, Name>): () => void {
+  const original = owner[name];
+  if (typeof original !== 'function') throw new Error(`there is no method ${String(name)} to replace`);
+  owner[name] = function (this: T, ...args: unknown[]) {
+    return (wrapper(original.bind(this), this) as Method)(...args);
+  } as T[Name];
+  return () => {
+    owner[name] = original;
+  };
+}
+
+/** Replaces a method in the class of what `find` returns, until the run is over. All replicas have the bug. */
+export function inClass<T, Name extends keyof T>(
+  find: (state: KvState) => T,
+  name: Name,
+  wrapper: Wrapper<T, Name>,
+): Parts {
+  let restore: (() => void) | null = null;
+  return {
+    state: (state) => {
+      restore ??= wrap<T, Name>(Object.getPrototypeOf(find(state)), name, wrapper);
+    },
+    restore: () => {
+      restore?.();
+      restore = null;
+    },
+  };
+}
+
+type Done = (error: Error | null) => void;
+
+export interface StateInside {
+  readonly model: ModelInside;
+  readonly store: { writeValues(added: unknown, sweeps: boolean, done: Done): void };
+  diskHead: Readonly<Record<'compactRevision' | 'programsCompactRevision' | 'revision', number>>;
+  compactMore(): void;
+  writeHead(head: { readonly appliedThrough: number }, ops: unknown, done: Done): void;
+}
+
+/** The keys of a range. */
+interface Keys {
+  readonly keys: readonly string[];
+  with(changes: readonly (readonly [key: string, record: null])[]): Keys;
+}
+
+export interface ModelInside {
+  clusterMs: number;
+  readonly level: number;
+  readonly revision: number;
+  readonly compactRevision: number;
+  readonly leases: { readonly leases: Map<LeaseId, unknown> };
+  readonly judge: { refusalOfCommand(): null };
+  readonly dealer: unknown;
+  readonly journals: { readonly journals: Map<string, object> };
+  readonly sessions: {
+    readonly sessions: Map<number, { readonly results: Map<number, unknown> }>;
+    store(): void;
+    forget(session: object, sequence: number): void;
+  };
+  isOvertaken(): boolean;
+  levelAt(): number;
+  compactRevisionOf(range: { readonly from: string }): number;
+  expireLease(...args: unknown[]): void;
+  grantLease(command: { readonly id?: bigint }, ...rest: unknown[]): CommandResult;
+  mutateOnce(command: TxnCommand, ...rest: unknown[]): CommandResult;
+  txn(command: TxnCommand, ...rest: unknown[]): CommandResult;
+  outcome(session: number, sequence: number, ...rest: unknown[]): CommandResult;
+  live(...args: unknown[]): (range: object) => Keys | CommandResult;
+  commit(
+    changes: readonly ({ readonly key: string; readonly after: unknown } | Keys)[],
+    note: unknown,
+  ): number;
+}
+
+export const insideOf = (state: KvState): StateInside => state as unknown as StateInside;
+export const modelOf = (state: KvState): ModelInside => insideOf(state).model;

@@ -4,19 +4,7 @@
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';
 import { DiskBlindCore, withCore, withHistory, withRules } from './broken-cores.js';
-import type { Bug } from './bug.js';
-
-const atOnce: Bug = {
-  name: 'in-force-at-once',
-  title: 'a configuration governs the slots after its own, and not those alpha slots later',
-  replicas: 3,
-  scenario: 'members-come-and-go',
-  plant: () =>
-    withHistory((history) => {
-      const at = history.at.bind(history);
-      history.at = (slot) => at(slot + history.alpha - 1);
-    }),
-};
+import { type Bug, wrap } from './bug.js';
 
 /** The configuration before the one that governs the slot, if it is still known. */
 function configurationBefore(history: ConfigurationHistory, slot: Slot): Configuration | null {
@@ -24,51 +12,6 @@ function configurationBefore(history: ConfigurationHistory, slot: Slot): Configu
   const index = history.all.findIndex(({ configuration }) => configuration === now);
   return history.all[index - 1]?.configuration ?? now;
 }
-
-const oldQuorum: Bug = {
-  name: 'old-quorum',
-  title: 'votes are counted by the configuration before the one that is in force',
-  replicas: 3,
-  scenario: 'members-come-and-go',
-  plant: () => withRules({ countedBy: configurationBefore }),
-};
-
-const lostAddresses: Bug = {
-  name: 'lost-addresses',
-  title: 'a replica looks for members only where the log has them',
-  replicas: 3,
-  scenario: 'moved',
-  plant: () => ({
-    replica: ({ neighbours }) => {
-      const wanted = neighbours.wanted.bind(neighbours);
-      neighbours.wanted = (configuration) =>
-        wanted(configuration).map(({ id, address }) => {
-          const member = configuration?.members.find(({ replicaId }) => replicaId === id);
-          return { id, address: member?.address ?? address };
-        });
-    },
-  }),
-};
-
-const earlyReadmission: Bug = {
-  name: 'early-readmission',
-  title: 'a replica that lost its disk is admitted again before it has caught up',
-  replicas: 3,
-  scenario: 'slow-newcomer',
-  plant: () => ({
-    replica: ({ membership }) => {
-      membership.standing.whyBehind = () => '';
-    },
-  }),
-};
-
-const oldIncarnation: Bug = {
-  name: 'old-incarnation-counts',
-  title: 'after a replica was admitted again the votes of its old disk count on',
-  replicas: 3,
-  scenario: 'old-disk-returns',
-  plant: () => withCore(DiskBlindCore),
-};
 
 /** Adds the members that left to the configuration. The quorum stays as large as before. */
 function withThoseWhoLeft(history: ConfigurationHistory, slot: Slot): Configuration | null {
@@ -83,147 +26,161 @@ function withThoseWhoLeft(history: ConfigurationHistory, slot: Slot): Configurat
 
 /** Lets former members vote, and sends them what is voted on. */
 function keepThoseWhoLeft(history: ConfigurationHistory): void {
-  const isVoterFrom = history.isVoterFrom.bind(history);
-  history.isVoterFrom = (slot, identity) => isVoterFrom(slot, identity) || history.names(identity);
-  const replicasFrom = history.replicasFrom.bind(history);
-  history.replicasFrom = (slot) => {
+  wrap(
+    history,
+    'isVoterFrom',
+    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.names(identity),
+  );
+  wrap(history, 'replicasFrom', (replicasFrom) => (slot) => {
     const left = withThoseWhoLeft(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
     return [...new Set([...replicasFrom(slot), ...left])];
-  };
+  });
 }
-
-const removedVotes: Bug = {
-  name: 'removed-votes',
-  title: 'a replica that was removed votes until it stops, and its votes count',
-  replicas: 3,
-  scenario: 'members-come-and-go',
-  plant: () => withHistory(keepThoseWhoLeft, { countedBy: withThoseWhoLeft }),
-};
-
-const forgetfulWitness: Bug = {
-  name: 'witness-cuts-too-far',
-  title: 'a witness cuts its log above what every data voter holds',
-  replicas: 3,
-  scenario: 'witness-holds-the-rest',
-  plant: () => ({
-    replica: ({ options, keeper }) => {
-      if (options.witness === true) keeper.cutter.witnessBound = () => Number.POSITIVE_INFINITY;
-    },
-  }),
-};
-
-const skippingWitness: Bug = {
-  name: 'witness-skips-too-far',
-  title: 'a witness that lags skips to the last slot of the sender, and not to where the log is cut',
-  replicas: 5,
-  scenario: 'witness-far-behind',
-  plant: () => ({
-    replica: ({ driver, keeper }) => {
-      const sendHead = keeper.sendHead.bind(keeper);
-      keeper.sendHead = (to) => {
-        const { cutThrough } = driver;
-        driver.cutThrough = driver.chosenThrough;
-        sendHead(to);
-        driver.cutThrough = cutThrough;
-      };
-    },
-  }),
-};
 
 /** Treats every cut as one behind the replica's own state, never as one by a snapshot. */
 function forgetInstalls({ driver }: Replica): void {
   Object.defineProperty(driver, 'installedThrough', { get: () => 0, set() {} });
 }
 
-const installedHead: Bug = {
-  name: 'witness-skips-installed',
-  title: 'a witness that lags skips to where a log was cut by a snapshot',
-  replicas: 7,
-  scenario: 'witness-far-behind',
-  seed: 73,
-  plant: () => ({ replica: forgetInstalls }),
-};
-
-const aheadOfTheLog: Bug = {
-  name: 'snapshot-ahead-of-log',
-  title: 'a state is flushed for a snapshot, ahead of its log, and a witness skips to its end',
-  replicas: 3,
-  scenario: 'witness-and-snapshots',
-  seed: 55,
-  plant: () => ({
+export const MEMBER_BUGS: readonly Bug[] = [
+  {
+    name: 'in-force-at-once',
+    title: 'a configuration governs the slots after its own, and not those alpha slots later',
+    replicas: 3,
+    scenario: 'members-come-and-go',
+    ...withHistory((history) => wrap(history, 'at', (at) => (slot) => at(slot + history.alpha - 1))),
+  },
+  {
+    name: 'old-quorum',
+    title: 'votes are counted by the configuration before the one that is in force',
+    replicas: 3,
+    scenario: 'members-come-and-go',
+    ...withRules({ countedBy: configurationBefore }),
+  },
+  {
+    name: 'lost-addresses',
+    title: 'a replica looks for members only where the log has them',
+    replicas: 3,
+    scenario: 'moved',
+    replica: ({ neighbours }) =>
+      wrap(
+        neighbours,
+        'wanted',
+        (wanted) => (configuration) =>
+          wanted(configuration).map(({ id, address }) => {
+            const member = configuration?.members.find(({ replicaId }) => replicaId === id);
+            return { id, address: member?.address ?? address };
+          }),
+      ),
+  },
+  {
+    name: 'early-readmission',
+    title: 'a replica that lost its disk is admitted again before it has caught up',
+    replicas: 3,
+    scenario: 'slow-newcomer',
+    replica: ({ membership }) => {
+      membership.standing.whyBehind = () => '';
+    },
+  },
+  {
+    name: 'old-incarnation-counts',
+    title: 'after a replica was admitted again the votes of its old disk count on',
+    replicas: 3,
+    scenario: 'old-disk-returns',
+    ...withCore(DiskBlindCore),
+  },
+  {
+    name: 'removed-votes',
+    title: 'a replica that was removed votes until it stops, and its votes count',
+    replicas: 3,
+    scenario: 'members-come-and-go',
+    ...withHistory(keepThoseWhoLeft, { countedBy: withThoseWhoLeft }),
+  },
+  {
+    name: 'witness-cuts-too-far',
+    title: 'a witness cuts its log above what every data voter holds',
+    replicas: 3,
+    scenario: 'witness-holds-the-rest',
+    replica: ({ options, keeper }) => {
+      if (options.witness === true) keeper.cutter.witnessBound = () => Number.POSITIVE_INFINITY;
+    },
+  },
+  {
+    name: 'witness-skips-too-far',
+    title: 'a witness that lags skips to the last slot of the sender, and not to where the log is cut',
+    replicas: 5,
+    scenario: 'witness-far-behind',
+    replica: ({ driver, keeper }) =>
+      wrap(keeper, 'sendHead', (sendHead) => (to) => {
+        const { cutThrough } = driver;
+        driver.cutThrough = driver.chosenThrough;
+        sendHead(to);
+        driver.cutThrough = cutThrough;
+      }),
+  },
+  {
+    name: 'witness-skips-installed',
+    title: 'a witness that lags skips to where a log was cut by a snapshot',
+    replicas: 7,
+    scenario: 'witness-far-behind',
+    seed: 73,
+    replica: forgetInstalls,
+  },
+  {
+    name: 'snapshot-ahead-of-log',
+    title: 'a state is flushed for a snapshot, ahead of its log, and a witness skips to its end',
+    replicas: 3,
+    scenario: 'witness-and-snapshots',
+    seed: 55,
     state: (state) => {
       state.openSnapshot = (done) => state.openFlushed('all', done);
     },
     replica: forgetInstalls,
-  }),
-};
-
-/** The voters of a new configuration are not asked what they promised and accepted. (S11) */
-const unaskedVoters: Bug = {
-  name: 'unasked-voters',
-  title: 'a leader proposes in the slots of a new configuration without promises of its prepare quorum',
-  replicas: 3,
-  scenario: 'quorums-change',
-  seed: 16,
-  plant: () => withRules({ holdsPromises: () => true }),
-};
-
-const strangerProbes: Bug = {
-  name: 'stranger-probes',
-  title: 'a replica that is no voter probes',
-  replicas: null,
-  scenario: 'leader-wiped',
-  seed: 3,
-  plant: () => withRules({ mayLead: () => true }),
-};
-
-const forgetfulSnapshot: Bug = {
-  name: 'snapshot-forgets-members',
-  title: 'a snapshot has only the latest configuration, and not those of the last alpha slots',
-  replicas: 3,
-  scenario: 'members-come-and-go',
-  plant: () => ({
-    state: (state) => {
-      const openSnapshot = state.openSnapshot.bind(state);
-      state.openSnapshot = (done) =>
-        openSnapshot((error, reader) => {
-          if (error === null) {
-            const { head } = reader as unknown as { readonly head: object };
-            const configurations = reader.configurations.slice(-1);
-            Object.assign(reader, { configurations, head: { ...head, configurations } });
-          }
-          done(error, reader);
-        });
-    },
-  }),
-};
-
-const forgetfulCut: Bug = {
-  name: 'cut-forgets-members',
-  title:
-    'a log that is cut keeps only the last configuration below the cut, and not those of the last alpha slots',
-  replicas: 3,
-  scenario: 'members-come-and-go',
-  plant: () =>
-    withHistory((history) => {
-      const trim = history.trim.bind(history);
-      history.trim = (through) => trim(through + history.alpha - 1);
-    }),
-};
-
-export const MEMBER_BUGS: readonly Bug[] = [
-  atOnce,
-  oldQuorum,
-  lostAddresses,
-  earlyReadmission,
-  oldIncarnation,
-  removedVotes,
-  forgetfulWitness,
-  skippingWitness,
-  installedHead,
-  aheadOfTheLog,
-  unaskedVoters,
-  strangerProbes,
-  forgetfulSnapshot,
-  forgetfulCut,
+  },
+  // The voters of a new configuration are not asked what they promised and accepted. (S11)
+  {
+    name: 'unasked-voters',
+    title: 'a leader proposes in the slots of a new configuration without promises of its prepare quorum',
+    replicas: 3,
+    scenario: 'quorums-change',
+    seed: 16,
+    ...withRules({ holdsPromises: () => true }),
+  },
+  {
+    name: 'stranger-probes',
+    title: 'a replica that is no voter probes',
+    scenario: 'leader-wiped',
+    seed: 3,
+    ...withRules({ mayLead: () => true }),
+  },
+  {
+    name: 'snapshot-forgets-members',
+    title: 'a snapshot has only the latest configuration, and not those of the last alpha slots',
+    replicas: 3,
+    scenario: 'members-come-and-go',
+    state: (state) =>
+      wrap(
+        state,
+        'openSnapshot',
+        (openSnapshot) => (done) =>
+          openSnapshot((error, reader) => {
+            if (error === null) {
+              const { head } = reader as unknown as { readonly head: object };
+              const configurations = reader.configurations.slice(-1);
+              Object.assign(reader, { configurations, head: { ...head, configurations } });
+            }
+            done(error, reader);
+          }),
+      ),
+  },
+  {
+    name: 'cut-forgets-members',
+    title:
+      'a log that is cut keeps only the last configuration below the cut, and not those of the last alpha slots',
+    replicas: 3,
+    scenario: 'members-come-and-go',
+    ...withHistory((history) =>
+      wrap(history, 'trim', (trim) => (through) => trim(through + history.alpha - 1)),
+    ),
+  },
 ];

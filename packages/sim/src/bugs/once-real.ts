@@ -3,132 +3,133 @@
  * the bug. The simulator has changed since and makes other plans from the same seeds, so the bugs are kept,
  * and not the seeds.
  */
-import type { Replica } from '@kvd/replica';
-import type { Bug } from './bug.js';
-
-/** Replaces methods of a replica's parts. */
-const onceReal = (
-  name: string,
-  title: string,
-  where: Pick<Bug, 'replicas' | 'scenario' | 'seed'>,
-  spoil: (replica: Replica) => void,
-): Bug => ({ name, title, ...where, plant: () => ({ replica: spoil }) });
+import { type Bug, wrap } from './bug.js';
 
 export const ONCE_REAL_BUGS: readonly Bug[] = [
-  onceReal(
-    'reused-forward-ids',
-    'what is passed on to the leader is numbered from 1 in every life (seed 1133)',
-    { replicas: 3, scenario: 'quick-restarts', seed: 80 },
-    ({ requests: { forwards } }) => {
+  {
+    name: 'reused-forward-ids',
+    title: 'what is passed on to the leader is numbered from 1 in every life (seed 1133)',
+    replicas: 3,
+    scenario: 'quick-restarts',
+    seed: 80,
+    replica: ({ requests: { forwards } }) => {
       forwards.nextId = 1;
     },
-  ),
-  onceReal(
-    'stop-says-not-done',
-    "a replica that stops says 'nothing was done' of what it passed on (seed 100683)",
-    { replicas: 3, scenario: 'rolling-restart', seed: 81 },
-    ({ requests }) => {
-      const failAll = requests.failAll.bind(requests);
-      requests.failAll = (code, message) => {
+  },
+  {
+    name: 'stop-says-not-done',
+    title: "a replica that stops says 'nothing was done' of what it passed on (seed 100683)",
+    replicas: 3,
+    scenario: 'rolling-restart',
+    seed: 81,
+    replica: ({ requests }) =>
+      wrap(requests, 'failAll', (failAll) => (code, message) => {
         for (const pending of requests.requests) pending.forwardId = 0;
         failAll(code, message);
-      };
-    },
-  ),
-  onceReal(
-    'believed-again',
-    'a state with a damaged record is read anew and believed, again and again (seed 10218)',
-    { replicas: 3, scenario: 'damaged-record' },
-    ({ keeper: { trust } }) => {
-      const onFailure = trust.onFailure.bind(trust);
-      trust.onFailure = (reason) => onFailure(reason, false);
-    },
-  ),
-  onceReal(
-    'silent-catch-up',
-    'a peer is told nothing about a slot whose record is damaged (seed 20462)',
-    { replicas: 5, scenario: 'damaged-source', seed: 13 },
-    ({ catchUp }) => {
+      }),
+  },
+  {
+    name: 'believed-again',
+    title: 'a state with a damaged record is read anew and believed, again and again (seed 10218)',
+    replicas: 3,
+    scenario: 'damaged-record',
+    replica: ({ keeper: { trust } }) =>
+      wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
+  },
+  {
+    name: 'silent-catch-up',
+    title: 'a peer is told nothing about a slot whose record is damaged (seed 20462)',
+    replicas: 5,
+    scenario: 'damaged-source',
+    seed: 13,
+    replica: ({ catchUp }) => {
       catchUp.onUnreadable = () => undefined;
     },
-  ),
-  onceReal(
-    'silent-trouble',
-    'a replica without a state to give says nothing when asked for it (seed 20028)',
-    { replicas: 3, scenario: 'read-error-and-laggard', seed: 39 },
-    ({ keeper }) => {
-      const onPeerMessage = keeper.onPeerMessage.bind(keeper);
-      keeper.onPeerMessage = (from, message) => {
+  },
+  {
+    name: 'silent-trouble',
+    title: 'a replica without a state to give says nothing when asked for it (seed 20028)',
+    replicas: 3,
+    scenario: 'read-error-and-laggard',
+    seed: 39,
+    replica: ({ keeper }) =>
+      wrap(keeper, 'onPeerMessage', (onPeerMessage) => (from, message) => {
         if (message.type !== 'snapshot-fetch' || keeper.trust.isTrusted) onPeerMessage(from, message);
-      };
-    },
-  ),
-  onceReal(
-    'damaged-snapshot',
-    'a replica that cannot read its state for a snapshot goes on as if it were well (seed 44)',
-    { replicas: 5, scenario: 'damaged-source', seed: 116 },
-    ({ keeper }) => {
+      }),
+  },
+  {
+    name: 'damaged-snapshot',
+    title: 'a replica that cannot read its state for a snapshot goes on as if it were well (seed 44)',
+    replicas: 5,
+    scenario: 'damaged-source',
+    seed: 116,
+    replica: ({ keeper }) => {
       keeper.onSnapshotUnreadable = () => undefined;
     },
-  ),
-  onceReal(
-    'never-its-own-disk',
-    'a state in trouble waits for a snapshot though nobody has one (disk-full, seed 9)',
-    { replicas: 3, scenario: 'disk-full', seed: 217 },
-    ({ keeper: { trust } }) => {
-      const onNoSnapshot = trust.onNoSnapshot.bind(trust);
-      trust.onNoSnapshot = (whileInstalling) => {
+  },
+  {
+    name: 'never-its-own-disk',
+    title: 'a state in trouble waits for a snapshot though nobody has one (disk-full, seed 9)',
+    replicas: 3,
+    scenario: 'disk-full',
+    seed: 217,
+    replica: ({ keeper: { trust } }) =>
+      wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
         if (whileInstalling) onNoSnapshot(true);
-      };
-    },
-  ),
-  onceReal(
-    'shut-store',
-    'a snapshot that the disk refused once is refused for ever (seed 107669)',
-    { replicas: 3, scenario: 'snapshot-write-errors' },
-    ({ keeper }) => {
+      }),
+  },
+  {
+    name: 'shut-store',
+    title: 'a snapshot that the disk refused once is refused for ever (seed 107669)',
+    replicas: 3,
+    scenario: 'snapshot-write-errors',
+    replica: ({ keeper }) => {
       keeper.onInstallFailure = () => keeper.applier.resume();
     },
-  ),
-  onceReal(
-    'older-snapshot',
-    'a state in trouble takes a snapshot that its log does not reach back to (seed 514023)',
-    { replicas: 3, scenario: 'read-error-and-laggard', seed: 56 },
-    ({ keeper }) => {
+  },
+  {
+    name: 'older-snapshot',
+    title: 'a state in trouble takes a snapshot that its log does not reach back to (seed 514023)',
+    replicas: 3,
+    scenario: 'read-error-and-laggard',
+    seed: 56,
+    replica: ({ keeper }) => {
       keeper.objectionTo = () => '';
     },
-  ),
-  onceReal(
-    'held-places',
-    'snapshots that their receivers gave up keep the places of the sender (seed 574995)',
-    { replicas: 4, scenario: 'snapshots-given-up' },
-    ({ keeper: { sender } }) => {
+  },
+  {
+    name: 'held-places',
+    title: 'snapshots that their receivers gave up keep the places of the sender (seed 574995)',
+    replicas: 4,
+    scenario: 'snapshots-given-up',
+    replica: ({ keeper: { sender } }) => {
       sender.onGivenUp = () => undefined;
     },
-  ),
-  onceReal(
-    'kept-clock',
-    'a replica that leads again goes on from its own old time, which nobody knew of (leaders-take-turns, seed 1)',
-    { replicas: null, scenario: 'leaders-take-turns' },
-    ({ clock }) => {
-      const lead = clock.lead.bind(clock);
-      clock.lead = (ballot, stateMs) => lead(ballot, clock.read(stateMs));
-    },
-  ),
-  onceReal(
-    'forward-taken-twice',
-    'a request that was passed on is taken twice when the network repeats it (seed 1512580446)',
-    { replicas: 3, scenario: 'bad-network' },
-    ({ inbox: { forwardsTaken } }) => {
+  },
+  {
+    name: 'kept-clock',
+    title:
+      'a replica that leads again goes on from its own old time, which nobody knew of (leaders-take-turns, seed 1)',
+    scenario: 'leaders-take-turns',
+    replica: ({ clock }) =>
+      wrap(clock, 'lead', (lead) => (ballot, stateMs) => lead(ballot, clock.read(stateMs))),
+  },
+  {
+    name: 'forward-taken-twice',
+    title: 'a request that was passed on is taken twice when the network repeats it (seed 1512580446)',
+    replicas: 3,
+    scenario: 'bad-network',
+    replica: ({ inbox: { forwardsTaken } }) => {
       forwardsTaken.take = () => true;
     },
-  ),
-  onceReal(
-    'witness-refers-nobody',
-    'a removed replica that knows only a witness never hears that it was removed (seed 910000113)',
-    { replicas: 3, scenario: 'witness-names-members' },
-    ({ membership }) => {
+  },
+  {
+    name: 'witness-refers-nobody',
+    title: 'a removed replica that knows only a witness never hears that it was removed (seed 910000113)',
+    replicas: 3,
+    scenario: 'witness-names-members',
+    replica: ({ membership }) => {
       membership.onChosen = () => false;
     },
-  ),
+  },
 ];

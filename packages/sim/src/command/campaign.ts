@@ -3,8 +3,8 @@
  * so the seeds that run do not depend on how fast the threads are.
  */
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
-import { planOf } from '../plan-of.js';
-import { simulate } from '../run/simulate.js';
+import { planOf } from '../scenarios/index.js';
+import { simulate } from '../run/world.js';
 
 export interface SeedRange {
   readonly from: number;

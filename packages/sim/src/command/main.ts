@@ -6,10 +6,9 @@ import { writeFile } from 'node:fs/promises';
 import { runSeeds, type SeedResult } from './campaign.js';
 import { formatIndices, parseOptions, type SimOptions, UsageError, USAGE } from './options.js';
 import { EVERYTHING, type Plan, select, type Selection } from '../plan/plan.js';
-import { planOf } from '../plan-of.js';
-import { SCENARIOS } from '../scenarios/index.js';
+import { planOf, SCENARIOS } from '../scenarios/index.js';
 import { shrink } from './shrink.js';
-import { simulate } from '../run/simulate.js';
+import { simulate } from '../run/world.js';
 import { Progress } from './progress.js';
 import type { Outcome } from '../run/outcome.js';
 

@@ -5,21 +5,12 @@
  * been admitted again and that change is done (MEMBERSHIP.md).
  */
 import type { Configuration, Member } from '@kvd/paxos';
-import { quorumsOf } from '../judges/configurations.js';
-import { lostOf } from '../judges/membership.js';
-import type { Votes } from '../judges/votes.js';
+import { quorumsOf, votingMembers } from '../judges/configurations.js';
 import type { Host } from '../machine/host.js';
+import type { Cluster } from '../run/cluster.js';
 
 /** What the budget needs of the world. */
-export interface BudgetedWorld {
-  readonly clock: { readonly nowMs: number };
-  readonly votes: Votes;
-  /** The machines without twins. */
-  readonly hosts: readonly Host[];
-  readonly machines: readonly Host[];
-  readonly founders: readonly Host[];
-  /** True when the scenario loses more disks than the members survive. */
-  readonly isHopeless: boolean;
+interface BudgetedWorld extends Cluster {
   /** Says which configurations may soon follow the latest one. */
   readonly operator: { prospects(latest: Configuration): Configuration[] };
 }
@@ -42,12 +33,14 @@ export class DiskBudget {
     const { votes, isHopeless } = this.world;
     if (!this.isFounded(host)) return false;
     if (isHopeless) return true;
-    const isAlive = (member: Member): boolean => this.holds(member);
-    const isAliveThen = (member: Member): boolean =>
-      this.holds(member) && member.incarnation !== host.identity?.incarnation;
-    const done = votes.members.undone(isAlive).map(({ configuration }) => configuration);
+    const isLostThen = (member: Member): boolean =>
+      !this.holds(member) || member.incarnation === host.identity?.incarnation;
+    const done = votes.members
+      .undone((member) => this.holds(member))
+      .map(({ configuration }) => configuration);
     return [...done, ...this.prospects()].every(
-      (configuration) => lostOf(configuration, isAliveThen) <= quorumsOf(configuration).disks,
+      (configuration) =>
+        votingMembers(configuration).filter(isLostThen).length <= quorumsOf(configuration).disks,
     );
   }
 
@@ -55,7 +48,7 @@ export class DiskBudget {
    * True when the disk of this incarnation exists and is whole. A twin has its disk for a while only, so it
    * does not count.
    */
-  holds({ replicaId, incarnation }: Pick<Member, 'replicaId' | 'incarnation'>): boolean {
+  holds({ replicaId, incarnation }: Member): boolean {
     return this.world.hosts.some(
       (host) => host.id === replicaId && host.identity?.incarnation === incarnation && !host.isDiskLost,
     );
@@ -83,10 +76,9 @@ export class DiskBudget {
     const { votes, operator, machines } = this.world;
     const { latest } = votes.chain;
     if (latest === null) return [];
-    const proposed = [
-      ...votes.configurationsProposed(),
-      ...machines.flatMap((host) => configurationsInFlight(host)),
-    ].filter((configuration) => configuration.replaces === latest.slot);
+    const proposed = [...votes.configurationsProposed(), ...machines.flatMap(configurationsInFlight)].filter(
+      (configuration) => configuration.replaces === latest.slot,
+    );
     return [...proposed, ...operator.prospects(latest.configuration)].flatMap((configuration) => [
       configuration,
       ...withWishes(configuration),

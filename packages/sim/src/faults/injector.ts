@@ -3,34 +3,18 @@
  * then. Chooses victims so that the cluster can recover: never more disks are lost at once than the members
  * survive (DiskBudget).
  */
-import type { Rollbacks } from '../judges/rollbacks.js';
-import type { States } from '../judges/states.js';
-import type { Votes } from '../judges/votes.js';
 import type { Host } from '../machine/host.js';
-import type { Network } from '../network/network.js';
 import type { Station } from '../network/station.js';
-import type { Fault, MemberAsk, Plan, Target } from '../plan/plan.js';
-import type { VirtualClock } from '../run/clock.js';
-import { type Journal, MARK } from '../run/journal.js';
+import type { Fault } from '../plan/plan.js';
+import { type Cluster, findTarget } from '../run/cluster.js';
+import { MARK } from '../run/journal.js';
+import type { Operator } from '../workload/operator.js';
 import type { DiskBudget } from './disk-budget.js';
-import { findTarget } from './target.js';
 
 /** What the faults need of the world. */
-export interface FaultyWorld {
-  readonly plan: Plan;
-  readonly clock: VirtualClock;
-  readonly journal: Journal;
-  readonly network: Network;
-  /** The machines without twins. */
-  readonly hosts: readonly Host[];
-  readonly machines: readonly Host[];
+interface FaultyWorld extends Cluster {
   readonly budget: DiskBudget;
-  readonly votes: Votes;
-  readonly states: States;
-  readonly rollbacks: Rollbacks;
-  readonly operator: { ask(change: MemberAsk): void; start(host: Host): unknown };
-  /** Adds a second machine for the same replica. */
-  addTwin(host: Host): Host;
+  readonly operator: Operator;
 }
 
 export class FaultInjector {
@@ -59,118 +43,89 @@ export class FaultInjector {
 
   private strike(fault: Fault): void {
     const { world } = this;
+    const host = findTarget(world, 'replica' in fault ? fault.replica : 'leader');
+    const { disk, replica } = host;
     switch (fault.kind) {
       case 'crash': {
-        const host = this.find(fault.replica);
         const die = (): void => {
           host.crash(fault.writes, fault.sideLags);
           this.keepDown(host, fault.downMs);
         };
-        if (fault.fuse === null) die();
-        else host.light(fault.fuse, die);
-        return;
+        return fault.fuse === null ? die() : host.light(fault.fuse, die);
       }
       case 'crash-all':
-        for (const host of world.hosts) {
-          host.crash(fault.writes, true);
-          this.keepDown(host, fault.downMs);
+        for (const each of world.hosts) {
+          each.crash(fault.writes, true);
+          this.keepDown(each, fault.downMs);
         }
         return;
-      case 'stop': {
-        const host = this.find(fault.replica);
+      case 'stop':
         host.stop();
-        this.keepDown(host, fault.downMs);
-        return;
-      }
+        return this.keepDown(host, fault.downMs);
       case 'partition':
-        this.partition(fault.side, fault.oneWay, fault.noticed, fault.forMs);
-        return;
+        return this.partition(
+          fault.side.map((target) => findTarget(world, target)),
+          fault.oneWay,
+          fault.noticed,
+          fault.forMs,
+        );
       case 'flap':
-        this.flap(this.find(fault.replica), fault.periodMs, world.clock.nowMs + fault.forMs);
-        return;
-      case 'slow-disk': {
-        const { disk } = this.find(fault.replica);
+        return this.flap(host, fault.periodMs, world.clock.nowMs + fault.forMs);
+      case 'slow-disk':
         disk.slowness = fault.factor;
-        this.later(fault.forMs, () => {
+        return this.later(fault.forMs, () => {
           disk.slowness = 1;
         });
-        return;
-      }
-      case 'stuck-disk': {
-        const { disk } = this.find(fault.replica);
+      case 'stuck-disk':
         disk.setStuck(true);
-        this.later(fault.forMs, () => disk.setStuck(false));
-        return;
-      }
-      case 'write-error': {
-        const { disk } = this.find(fault.replica);
+        return this.later(fault.forMs, () => disk.setStuck(false));
+      case 'write-error':
         disk.failWrites(fault.part, fault.error, fault.extent);
-        this.later(fault.forMs, () => disk.healPart(fault.part));
-        return;
-      }
-      case 'read-error': {
-        const { disk } = this.find(fault.replica);
+        return this.later(fault.forMs, () => disk.healPart(fault.part));
+      case 'read-error':
         disk.failReads(fault.part);
-        this.later(fault.forMs, () => disk.healPart(fault.part));
-        return;
-      }
+        return this.later(fault.forMs, () => disk.healPart(fault.part));
       case 'flip-bit':
       case 'lose-tail':
       case 'wipe':
-        this.damage(fault);
-        return;
+        return this.damage(host, fault);
       case 'roll-back':
-        this.rollBack(this.find(fault.replica), fault.ageMs, fault.downMs);
-        return;
+        return this.rollBack(host, fault.ageMs, fault.downMs);
       case 'diverge':
         // Only one replica may diverge: two that diverge alike would be a majority of three.
-        if (world.states.unrepaired.length === 0) this.find(fault.replica).diverge();
+        if (world.states.unrepaired.length === 0) host.diverge();
         return;
       case 'swap-disks':
-        this.swapDisks(this.find(fault.replica), this.find(fault.other), fault.forMs);
-        return;
-      case 'pause': {
-        const host = this.find(fault.replica);
+        return this.swapDisks(host, findTarget(world, fault.other), fault.forMs);
+      case 'pause':
         host.pause();
-        this.later(fault.forMs, () => host.resume());
-        return;
-      }
+        return this.later(fault.forMs, () => host.resume());
       case 'clock-jump':
-        this.find(fault.replica).wallOffsetMs += fault.byMs;
+        host.wallOffsetMs += fault.byMs;
         return;
-      case 'kill-role': {
-        const { replica } = this.find(fault.replica);
+      case 'kill-role':
         replica?.killRole(fault.role);
-        this.later(fault.downMs, () => replica?.restoreRole(fault.role));
-        return;
-      }
+        return this.later(fault.downMs, () => replica?.restoreRole(fault.role));
       case 'campaign':
-        this.find(fault.replica).replica?.campaign();
+        replica?.campaign();
         return;
-      case 'storm': {
-        const { network, plan } = world;
-        network.weather = fault.weather;
-        this.later(fault.forMs, () => {
-          network.weather = plan.weather;
+      case 'storm':
+        world.network.weather = fault.weather;
+        return this.later(fault.forMs, () => {
+          world.network.weather = world.plan.weather;
         });
-        return;
-      }
       case 'members':
-        world.operator.ask(fault.ask);
-        return;
+        return world.operator.ask(fault.ask);
       case 'join':
-        world.operator.start(this.find(fault.replica));
+        world.operator.start(host);
         return;
-      case 'return': {
-        const host = this.find(fault.replica);
+      case 'return':
         if (host.isRemoved) host.install();
         return;
-      }
       case 'move':
-        this.move(fault.downMs);
-        return;
+        return this.move(fault.downMs);
       case 'twin':
-        this.twin(fault);
+        return this.twin(host, fault);
     }
   }
 
@@ -184,9 +139,8 @@ export class FaultInjector {
     }
   }
 
-  private damage(fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
+  private damage(host: Host, fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
     const { world } = this;
-    const host = this.find(fault.replica);
     const { disk } = host;
     if (fault.kind === 'lose-tail' && !disk.isSideCurrent) return;
     if (!world.budget.spend(host)) return;
@@ -240,9 +194,8 @@ export class FaultInjector {
   }
 
   /** Starts a second process with the replica's number, on a copy of its directory or on an empty disk. */
-  private twin({ replica, disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
+  private twin(host: Host, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
     const { world } = this;
-    const host = this.find(replica);
     const twin = world.addTwin(host);
     if (disk === 'old') {
       if (!world.budget.spend(host)) return;
@@ -259,17 +212,16 @@ export class FaultInjector {
     });
   }
 
-  private partition(targets: readonly Target[], oneWay: boolean, noticed: boolean, forMs: number): void {
-    const side = new Set(targets.map((target) => this.find(target)));
+  private partition(side: readonly Host[], oneWay: boolean, noticed: boolean, forMs: number): void {
+    const { network, machines } = this.world;
     const pairs: [number, number][] = [];
     for (const a of side) {
-      for (const b of this.world.machines) {
-        if (side.has(b)) continue;
+      for (const b of machines) {
+        if (side.includes(b)) continue;
         pairs.push([a.number, b.number]);
         if (!oneWay) pairs.push([b.number, a.number]);
       }
     }
-    const { network } = this.world;
     for (const [a, b] of pairs) network.block(a, b, noticed);
     this.later(forMs, () => {
       for (const [a, b] of pairs) network.unblock(a, b);
@@ -279,7 +231,7 @@ export class FaultInjector {
   private flap(host: Host, periodMs: number, untilMs: number): void {
     const { clock, plan } = this.world;
     if (clock.nowMs >= Math.min(untilMs, plan.calmMs)) return;
-    this.partition([host.id], false, true, periodMs / 2);
+    this.partition([host], false, true, periodMs / 2);
     clock.after(periodMs, () => this.flap(host, periodMs, untilMs));
   }
 
@@ -310,11 +262,6 @@ export class FaultInjector {
       host.disk.heal();
       host.start();
     }
-    const { delayMs, jitterMs } = world.plan.weather;
-    world.network.weather = { loss: 0, duplication: 0, reordering: 0, delayMs, jitterMs };
-  }
-
-  private find(target: Target): Host {
-    return findTarget(this.world.hosts, target);
+    world.network.weather = { ...world.plan.weather, loss: 0, duplication: 0, reordering: 0 };
   }
 }

@@ -2,15 +2,13 @@
  * Names the members by what was chosen. Says whether everything that comes about by itself has happened: lost
  * disks are replaced, learners promoted, removed replicas stopped, and the last change is done.
  */
+import type { Configuration } from '@kvd/paxos';
 import type { Host } from '../machine/host.js';
 import { quorumsOf } from './configurations.js';
-import type { Votes } from './votes.js';
+import type { Cluster } from '../run/cluster.js';
 
 /** What the census needs of the world. */
-export interface CountedWorld {
-  readonly votes: Votes;
-  /** Replica N is at index N - 1. */
-  readonly hosts: readonly Host[];
+interface CountedWorld extends Cluster {
   readonly operator: { readonly isIdle: boolean };
 }
 
@@ -20,8 +18,7 @@ export class Census {
   /** The machines of the members that the latest configuration names. */
   get members(): Host[] {
     const { votes, hosts } = this.world;
-    const members = votes.chain.latest?.configuration.members ?? [];
-    return hosts.filter(({ id }) => members.some(({ replicaId }) => replicaId === id));
+    return hosts.filter(({ id }) => votes.chain.members.some(({ replicaId }) => replicaId === id));
   }
 
   /** The members that keep a state. */
@@ -75,7 +72,7 @@ export class Census {
  * False when the promotion would leave the configuration without a valid quorum: the learner then stays a
  * learner.
  */
-function isPossible(configuration: Parameters<typeof quorumsOf>[0]): boolean {
+function isPossible(configuration: Configuration): boolean {
   const { accept, prepare, voters } = quorumsOf(configuration);
   const witnesses = configuration.members.filter(({ role }) => role === 'witness').length;
   return accept <= voters && witnesses < accept && witnesses < prepare;

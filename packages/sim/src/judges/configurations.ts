@@ -17,6 +17,11 @@ export class ConfigurationChain {
     return this.list.at(-1) ?? null;
   }
 
+  /** The members that the latest configuration names. */
+  get members(): readonly Member[] {
+    return this.latest?.configuration.members ?? [];
+  }
+
   get all(): readonly ConfigurationAt[] {
     return this.list;
   }

@@ -228,11 +228,6 @@ export class MembershipRules {
   }
 }
 
-/** Number of voting members whose disks are gone. */
-export function lostOf(configuration: Configuration, isAlive: (member: Member) => boolean): number {
-  return votingMembers(configuration).filter((member) => !isAlive(member)).length;
-}
-
 function isWitnessOf({ members }: Configuration, { incarnation }: Identity): boolean {
   return members.some((member) => member.role === 'witness' && member.incarnation === incarnation);
 }

@@ -18,13 +18,24 @@ import {
 import { keysAsked } from '../reference/plain-txn.js';
 import { Starts } from './starts.js';
 import type { Reached } from './states.js';
-import type { ToldSurroundings } from './told-surroundings.js';
 import { safety } from './violation.js';
 
 /** What the judge knows of the log and of the replicas. */
 export interface KnownStates {
   reachedWith(command: Uint8Array, result: CommandResult): Reached | null;
   loadsOf(identity: Identity): number;
+}
+
+/** What it knows of the run: the time, the releases and the network. */
+export interface ToldSurroundings {
+  nowMs(): number;
+  /** Speed of the fastest replica's clock; 1 is right. */
+  readonly fastest: number;
+  readonly tickMs: number;
+  /** Does a replica, or the cluster as a whole, still go by a release that cannot keep these rules? */
+  isOld(): boolean;
+  /** False: messages between replicas may overtake each other, which no real connection allows. */
+  readonly isInOrder: boolean;
 }
 
 const NOTHING: Reached = { revision: 0, compactRevision: 0 };

@@ -2,7 +2,6 @@
  * The judgement at the end of a run: what the clients saw, what the replicas hold, and whether the cluster
  * recovered.
  */
-import type { Reference } from '../reference/reference.js';
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
 import type { History, Seen } from '../workload/history.js';
 import { PROBE_CLIENT } from '../workload/probe.js';
@@ -13,16 +12,14 @@ import { judgeHistory } from './histories.js';
 import type { Ledger } from './ledger.js';
 import { judgeNumbers } from './numbers.js';
 import { judgeRevisions } from './revisions.js';
-import { Violation } from './violation.js';
+import { liveness } from './violation.js';
 
 /** A run that has ended, with everything that is judged of it. */
 export interface JudgedRun extends EndedRun {
   readonly scenario: Scenario | undefined;
-  readonly isHopeless: boolean;
   readonly history: History;
   readonly ledger: Ledger;
   readonly census: Census;
-  readonly reference: Reference;
   readonly watchers: readonly SimWatcher[];
   /** True when every member is up and has applied every slot. */
   readonly hasCaughtUp: boolean;
@@ -43,27 +40,23 @@ export function judgeRun(run: JudgedRun): void {
 }
 
 function mustHaveRecovered({ census, history, states, reference, watchers, hasCaughtUp }: JudgedRun): void {
-  if (census.unsettled !== '') throw stuck('members', census.unsettled);
+  if (census.unsettled !== '') throw liveness('members', census.unsettled);
   const unanswered = history.operations.find(
     ({ client, outcome }) => client >= PROBE_CLIENT && outcome !== 'ok',
   );
   if (unanswered !== undefined)
-    throw stuck('answers', `replica ${unanswered.client - PROBE_CLIENT} does not answer`);
+    throw liveness('answers', `replica ${unanswered.client - PROBE_CLIENT} does not answer`);
   if (!hasCaughtUp) {
     const where = census.members.map(
       (host) => `replica ${host.id} ${host.phase} ${host.state?.appliedThrough ?? '-'}`,
     );
-    throw stuck('catch-up', `applied through ${states.appliedThrough}; ${where.join(', ')}`);
+    throw liveness('catch-up', `applied through ${states.appliedThrough}; ${where.join(', ')}`);
   }
   // Long after the last fault, no lease is left and every watcher has been told everything.
   if (reference.leases.size > 0)
-    throw stuck('lease', `leases ${[...reference.leases.keys()].join(', ')} do not end`);
+    throw liveness('lease', `leases ${[...reference.leases.keys()].join(', ')} do not end`);
   const behind = watchers.find((watcher) => !watcher.hasCaughtUp);
-  if (behind !== undefined) throw stuck('watch', behind.describe());
-}
-
-function stuck(rule: string, message: string): Violation {
-  return new Violation('liveness', rule, message);
+  if (behind !== undefined) throw liveness('watch', behind.describe());
 }
 
 /** What every replica holds at the end. */

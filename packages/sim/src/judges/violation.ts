@@ -21,6 +21,10 @@ export function safety(rule: string, message: string): Violation {
   return new Violation('safety', rule, message);
 }
 
+export function liveness(rule: string, message: string): Violation {
+  return new Violation('liveness', rule, message);
+}
+
 /**
  * Turns anything that was thrown into a violation. Besides judges, assertions of the product throw, and bugs
  * do.

@@ -53,7 +53,7 @@ export class Stage {
       this.disks.observe(store, owner.identity.incarnation);
       bug.log?.(store, owner);
     };
-    this.world = new World(lessonPlan(seed), { ...bug, log }, false, true);
+    this.world = new World(lessonPlan(seed), { parts: { ...bug, log }, records: true });
   }
 
   /** No bug is planted, so the judges of the simulator must find nothing wrong. */
@@ -131,8 +131,9 @@ export class Stage {
 
   /** Do the latest members that were chosen name the replica with the disk that it has now? */
   isMember(id: number): boolean {
-    const members = this.world.votes.chain.latest?.configuration.members ?? [];
-    return members.some(({ incarnation }) => incarnation === this.host(id).identity?.incarnation);
+    return this.world.votes.chain.members.some(
+      ({ incarnation }) => incarnation === this.host(id).identity?.incarnation,
+    );
   }
 
   /** The last slot that the replica knows to be chosen. */

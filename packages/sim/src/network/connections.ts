@@ -14,25 +14,11 @@ import {
 } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
 import { describeResponse, describeWatchMessage } from '../run/describe.js';
-import type { Told } from '../judges/told.js';
 import type { Host } from '../machine/host.js';
-import type { Weather } from '../plan/plan.js';
-import type { VirtualClock } from '../run/clock.js';
-import { type Journal, MARK } from '../run/journal.js';
+import type { Cluster } from '../run/cluster.js';
+import { MARK } from '../run/journal.js';
 import type { Random } from '../run/random.js';
 import type { WatchLink } from '../workload/watcher.js';
-
-/** What the connections need of the world. */
-export interface ConnectedWorld {
-  readonly clock: VirtualClock;
-  readonly journal: Journal;
-  readonly network: { readonly weather: Weather };
-  /** Replica N is at index N - 1. */
-  readonly hosts: readonly Host[];
-  readonly told: Told;
-  /** Runs something. An exception ends the run as a violation. */
-  guard(run: () => void): void;
-}
 
 /**
  * A slow client's unread bytes count this many times, so that a run needs no million events to fill its
@@ -72,7 +58,7 @@ export class Connections {
   private readonly watching = new Set<OpenLink>();
 
   constructor(
-    private readonly world: ConnectedWorld,
+    private readonly world: Cluster,
     private readonly random: Random,
     private readonly watchRandom: Random,
     /** The token for clients that have none of their own. */

@@ -1,21 +1,16 @@
 /**
- * Draws single faults and weathers. Times are multiples of the election timeout, where interesting things
- * happen.
+ * Draws the faults of a random plan, and weathers. Faults come in episodes: two faults at once find more than two that
+ * are an hour apart.
  */
-import type { FaultAction, FaultKind, Plan, Target, Weather } from './plan.js';
-import type { Random } from '../run/random.js';
+import { type Random, times } from '../run/random.js';
+import { crash, cutOff, type Dice, inOrder } from './dice.js';
+import type { Fault, FaultAction, Target, Weather } from './plan.js';
 
 /**
- * The kinds of faults that are drawn here. The others occur in scenarios only, or concern the members
+ * Each kind appears as often as it is to be drawn. The other kinds occur in scenarios only, or concern the members
  * (generate-members.ts).
  */
-export type DrawnKind = Exclude<
-  FaultKind,
-  'roll-back' | 'diverge' | 'swap-disks' | 'members' | 'join' | 'return' | 'twin' | 'move'
->;
-
-/** Each kind appears as often as it is to be drawn. */
-export const FAULT_KINDS: readonly DrawnKind[] = [
+const FAULT_KINDS = [
   'crash',
   'crash',
   'crash',
@@ -38,7 +33,25 @@ export const FAULT_KINDS: readonly DrawnKind[] = [
   'kill-role',
   'campaign',
   'storm',
-];
+] as const;
+
+export function drawFaults(dice: Dice): Fault[] {
+  if (dice.chance(0.03)) return [];
+  const { calmMs, electionTimeoutMs } = dice.plan;
+  const kinds = dice.sample(FAULT_KINDS, dice.pick([1, 2, 3, 5, FAULT_KINDS.length]));
+  const episodes = times(dice.pick([1, 3, 5, 8]), () => {
+    const beginMs = dice.between(200, calmMs - 500);
+    if (dice.chance(0.25))
+      return dice
+        .pick(RECIPES)(dice, beginMs)
+        .filter(({ atMs }) => atMs < calmMs);
+    return times(dice.pick([1, 1, 2, 3, 4]), () => {
+      const atMs = beginMs + dice.exponential(electionTimeoutMs / 3);
+      return atMs < calmMs ? [{ ...drawFault(dice, dice.pick(kinds)), atMs }] : [];
+    }).flat();
+  });
+  return inOrder(episodes.flat());
+}
 
 export function drawWeather(random: Random): Weather {
   const bad = random.chance(0.5);
@@ -51,95 +64,65 @@ export function drawWeather(random: Random): Weather {
   };
 }
 
-type Sizes = Pick<Plan, 'replicas' | 'electionTimeoutMs'>;
+function drawFault(dice: Dice, kind: (typeof FAULT_KINDS)[number]): FaultAction {
+  const { replicas, electionTimeoutMs } = dice.plan;
+  const drawMs = (): number => electionTimeoutMs * dice.pick([0.1, 0.7, 1.5, 4]) * dice.between(0.6, 1.5);
 
-export function drawFault(random: Random, kind: DrawnKind, sizes: Sizes): FaultAction {
-  switch (kind) {
-    case 'crash':
-    case 'crash-all':
-    case 'stop':
-    case 'kill-role':
-    case 'campaign':
-      return drawProcessFault(random, kind, sizes);
-    case 'partition':
-    case 'flap':
-    case 'storm':
-      return drawNetworkFault(random, kind, sizes);
-    case 'pause':
-      return { kind, replica: drawTarget(random, sizes), forMs: drawMs(random, sizes) };
-    case 'clock-jump':
+  // Networks
+  if (kind === 'partition' || kind === 'flap' || kind === 'storm') {
+    const forMs = drawMs();
+    if (kind === 'storm')
+      return { kind, weather: { ...drawWeather(dice), loss: dice.pick([0.1, 0.4]) }, forMs };
+    if (kind === 'flap')
       return {
         kind,
-        replica: drawTarget(random, sizes),
-        byMs: random.pick([-3_600_000, 3_600_000, 86_400_000]),
+        replica: dice.anybody(),
+        periodMs: electionTimeoutMs * dice.pick([0.1, 0.5, 1.5]),
+        forMs: forMs * 2,
       };
-    default:
-      return drawDiskFault(random, kind, sizes);
+    const alone = dice.chance(0.6);
+    const size = dice.integer(1, Math.max(1, Math.floor(replicas / 2)));
+    const side = alone ? [dice.anybody()] : dice.sample(dice.ids, size);
+    return { kind, side, oneWay: dice.chance(0.35), noticed: dice.chance(0.5), forMs };
   }
-}
 
-type ProcessFault = 'crash' | 'crash-all' | 'stop' | 'kill-role' | 'campaign';
-
-function drawProcessFault(random: Random, kind: ProcessFault, sizes: Sizes): FaultAction {
-  const replica = drawTarget(random, sizes);
-  const downMs = random.chance(0.3) ? 1 : drawMs(random, sizes);
+  // Processes
+  const replica = dice.anybody();
+  const drawDownMs = (): number => (dice.chance(0.3) ? 1 : drawMs());
   switch (kind) {
-    case 'crash': {
-      const fuse = random.chance(0.7)
-        ? { what: random.pick(['send', 'write'] as const), count: random.integer(1, 12) }
-        : null;
+    case 'pause':
+      return { kind, replica, forMs: drawMs() };
+    case 'clock-jump':
+      return { kind, replica, byMs: dice.pick([-3_600_000, 3_600_000, 86_400_000]) };
+    case 'crash':
       return {
         kind,
         replica,
-        downMs,
-        writes: random.pick(['lost', 'some', 'all']),
-        sideLags: random.chance(0.3),
-        fuse,
+        downMs: drawDownMs(),
+        fuse: dice.chance(0.7) ? dice.fuse(12) : null,
+        writes: dice.writes(),
+        sideLags: dice.chance(0.3),
       };
-    }
     case 'crash-all':
-      return { kind, downMs, writes: random.pick(['lost', 'some']) };
+      return { kind, downMs: drawDownMs(), writes: dice.loss() };
     case 'stop':
-      return { kind, replica, downMs };
+      return { kind, replica, downMs: drawDownMs() };
     case 'kill-role':
-      return { kind, replica, role: random.pick(['acceptor', 'learner', 'proposer']), downMs };
+      return { kind, replica, downMs: drawDownMs(), role: dice.role() };
     case 'campaign':
+      // Without this draw, seeds would stand for other plans.
+      drawDownMs();
       return { kind, replica };
+    default:
   }
-}
 
-function drawNetworkFault(random: Random, kind: 'partition' | 'flap' | 'storm', sizes: Sizes): FaultAction {
-  const forMs = drawMs(random, sizes);
-  switch (kind) {
-    case 'partition': {
-      const alone = random.chance(0.6);
-      const ids = Array.from({ length: sizes.replicas }, (_, i) => i + 1);
-      const size = random.integer(1, Math.max(1, Math.floor(sizes.replicas / 2)));
-      const side: Target[] = alone ? [drawTarget(random, sizes)] : random.sample(ids, size);
-      return { kind, side, oneWay: random.chance(0.35), noticed: random.chance(0.5), forMs };
-    }
-    case 'flap':
-      return {
-        kind,
-        replica: drawTarget(random, sizes),
-        periodMs: sizes.electionTimeoutMs * random.pick([0.1, 0.5, 1.5]),
-        forMs: forMs * 2,
-      };
-    case 'storm':
-      return { kind, weather: { ...drawWeather(random), loss: random.pick([0.1, 0.4]) }, forMs };
-  }
-}
-
-type DiskFault = Exclude<DrawnKind, ProcessFault | 'partition' | 'flap' | 'storm' | 'pause' | 'clock-jump'>;
-
-function drawDiskFault(random: Random, kind: DiskFault, sizes: Sizes): FaultAction {
-  const replica = drawTarget(random, sizes);
-  const forMs = drawMs(random, sizes);
-  const downMs = random.chance(0.3) ? 1 : forMs;
-  const part = random.pick(['log', 'state'] as const);
+  // Disks
+  const forMs = drawMs();
+  const downMs = dice.chance(0.3) ? 1 : forMs;
+  const part = dice.part();
   switch (kind) {
     case 'slow-disk':
-      return { kind, replica, factor: random.pick([10, 50, 300]), forMs };
+      return { kind, replica, factor: dice.pick([10, 50, 300]), forMs };
     case 'stuck-disk':
       return { kind, replica, forMs };
     case 'write-error':
@@ -147,8 +130,8 @@ function drawDiskFault(random: Random, kind: DiskFault, sizes: Sizes): FaultActi
         kind,
         replica,
         part,
-        error: random.pick(['no-space', 'io']),
-        extent: random.pick(['once', 'always']),
+        error: dice.pick(['no-space', 'io']),
+        extent: dice.pick(['once', 'always']),
         forMs,
       };
     case 'read-error':
@@ -157,22 +140,86 @@ function drawDiskFault(random: Random, kind: DiskFault, sizes: Sizes): FaultActi
       return {
         kind,
         replica,
-        part: random.pick(['log', 'log', 'state', 'state', 'side', 'identity'] as const),
-        where: random.next(),
-        live: random.chance(0.3),
+        part: dice.pick(['log', 'log', 'state', 'state', 'side', 'identity']),
+        where: dice.next(),
+        live: dice.chance(0.3),
         downMs,
       };
     case 'lose-tail':
-      return { kind, replica, part, batches: random.integer(1, 20), downMs };
+      return { kind, replica, part, batches: dice.integer(1, 20), downMs };
     case 'wipe':
       return { kind, replica, downMs };
   }
 }
 
-function drawTarget(random: Random, { replicas }: Sizes): Target {
-  return random.chance(0.5) ? 'leader' : random.integer(1, replicas);
-}
+/**
+ * Draws faults that belong together, beginning at `atMs`: a situation that a rule of the protocol is made for, with its
+ * timing. Single random faults produce it too seldom.
+ */
+export type Recipe = (dice: Dice, atMs: number) => Fault[];
 
-function drawMs(random: Random, { electionTimeoutMs }: Sizes): number {
-  return electionTimeoutMs * random.pick([0.1, 0.7, 1.5, 4]) * random.between(0.6, 1.5);
-}
+/** A leader is paused and wakes up cut off, still believing that it leads. (S7) */
+export const sleepingLeader: Recipe = (dice, atMs) => {
+  const forMs = dice.elections(1.5, 4);
+  return [
+    cutOff('leader', forMs + dice.elections(0.3, 2), atMs, false),
+    { kind: 'pause', replica: 'leader', forMs, atMs: atMs + 1 },
+  ];
+};
+
+/**
+ * A leader that is cut off goes on proposing, but only it accepts. Its successor dies while few replicas know what
+ * it proposed. (S3)
+ */
+const twoLeaders: Recipe = (dice, atMs) => {
+  const forMs = dice.elections(1.5, 3.5);
+  return [
+    cutOff('leader', forMs, atMs, false),
+    crash('leader', dice.elections(1, 6), dice.loss(), dice.fuse(20), atMs + forMs * dice.between(0.9, 1)),
+  ];
+};
+
+/** A leader dies between sending accepts to one replica and to another. Soon after, the next leader dies too. (S3) */
+export const halfTold: Recipe = (dice, atMs) => {
+  const dies = (laterMs: number): Fault =>
+    crash(
+      'leader',
+      dice.elections(0.2, 5),
+      dice.loss(),
+      { what: 'send', count: dice.integer(1, 9) },
+      atMs + laterMs,
+    );
+  return [dies(0), dies(dice.elections(1.2, 3))];
+};
+
+/** Replicas restart faster than anybody notices, again and again. */
+export const hiccups: Recipe = (dice, atMs) =>
+  times(dice.integer(2, 5), (i) => ({
+    kind: 'crash',
+    replica: dice.founder(),
+    downMs: 1,
+    writes: dice.loss(),
+    sideLags: dice.chance(0.3),
+    fuse: null,
+    atMs: atMs + i * dice.plan.electionTimeoutMs * dice.between(0.1, 0.5),
+  }));
+
+/** A replica that is far behind comes back while others restart. (S9, S10) */
+export const lateFollower: Recipe = (dice, atMs) => {
+  const replica = dice.founder();
+  const forMs = dice.elections(4, 10);
+  const dies = (victim: Target): Fault => {
+    const diesMs = atMs + forMs + dice.elections(0, 1);
+    const downMs = dice.pick([1, dice.plan.electionTimeoutMs]);
+    return crash(
+      victim,
+      downMs,
+      dice.loss(),
+      dice.chance(0.5) ? { what: 'write', count: dice.integer(1, 6) } : null,
+      diesMs,
+    );
+  };
+  return [cutOff(replica, forMs, atMs, dice.chance(0.5)), dies(replica), dies('leader')];
+};
+
+const RECIPES = [sleepingLeader, twoLeaders, halfTold, hiccups, lateFollower];

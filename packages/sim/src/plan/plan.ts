@@ -142,7 +142,6 @@ export type MemberAsk =
   | { readonly type: 'accept-quorum'; readonly size: number };
 
 export type Fault = FaultAction & { readonly atMs: number };
-export type FaultKind = FaultAction['kind'];
 
 /** How the network treats messages. The first three are probabilities. */
 export interface Weather {
@@ -251,6 +250,9 @@ export interface Plan {
   readonly faults: readonly Fault[];
   readonly operations: readonly Operation[];
 }
+
+/** A plan before its faults and operations are drawn: the cluster, its timing and its clients. */
+export type Shape = Omit<Plan, 'seed' | 'scenario' | 'faults' | 'operations'>;
 
 /** The faults and operations of a seed that are kept, by index. Null keeps all. */
 export interface Selection {

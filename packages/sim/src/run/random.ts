@@ -19,7 +19,12 @@ export class Random {
 
   /** Makes another stream. It depends on the name and on how much was drawn before. */
   fork(name: string): Random {
-    return new Random(this.uint32() * 2 ** 20 + (this.uint32() >>> 12), name);
+    return new Random(this.seed(), name);
+  }
+
+  /** Draws the seed of another stream. */
+  seed(): number {
+    return this.uint32() * 2 ** 20 + (this.uint32() >>> 12);
   }
 
   uint32(): number {
@@ -52,7 +57,7 @@ export class Random {
     return -Math.log(1 - this.next()) * mean;
   }
 
-  pick<T>(list: readonly T[]): T {
+  pick<const T>(list: readonly T[]): T {
     if (list.length === 0) throw new Error('nothing to pick from');
     return list[Math.floor(this.next() * list.length)] as T;
   }
@@ -71,6 +76,11 @@ export class Random {
   identifier(): string {
     return [0, 0, 0, 0].map(() => this.uint32().toString(16).padStart(8, '0')).join('');
   }
+}
+
+/** Makes a list of `count` things, from the first to the last. */
+export function times<T>(count: number, make: (i: number) => T): T[] {
+  return Array.from({ length: count }, (_, i) => make(i));
 }
 
 /** FNV-1a. */

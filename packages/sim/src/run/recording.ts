@@ -8,6 +8,7 @@ import { decodePeerFrame, type PeerMessage, type Recorder, stepJson } from '@kvd
 import type { Violation } from '../judges/violation.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';
+import { times } from './random.js';
 
 /** The most events that are kept. Of a longer run, the beginning is left out. */
 const EVENTS_MAX = 200_000;
@@ -24,12 +25,9 @@ type Sent = WeakMap<Uint8Array, Map<number, readonly SentMessage[]>>;
 export class Recording {
   #events: JsonFields[] = [];
   #leftOut = 0;
-  readonly #clock: VirtualClock;
   readonly #sent: Sent = new WeakMap();
 
-  constructor(clock: VirtualClock) {
-    this.#clock = clock;
-  }
+  constructor(private readonly clock: VirtualClock) {}
 
   /** @param isGone true once the process has died, whatever it still does in the same event */
   recorderOf(replica: number, isGone: () => boolean): Recorder {
@@ -38,10 +36,10 @@ export class Recording {
       wantsRequest: () => true,
       mark: () => undefined,
       decided: () => undefined,
-      nowMs: () => this.#clock.nowMs,
+      nowMs: () => this.clock.nowMs,
       // A process that dies reports nothing itself. onEnd() records that it stopped.
       step: (step) => {
-        if (!isGone() && step.type !== 'stopped') this.#add(stepJson(replica, this.#clock.nowMs, step));
+        if (!isGone() && step.type !== 'stopped') this.#add(stepJson(replica, this.clock.nowMs, step));
       },
     };
   }
@@ -87,7 +85,7 @@ export class Recording {
 
   /** The whole record, one object for each line of the file. */
   lines({ seed, scenario, replicas, spares }: Plan, violation: Violation | null): JsonFields[] {
-    const ids = Array.from({ length: replicas + spares }, (_, index) => index + 1);
+    const ids = times(replicas + spares, (i) => i + 1);
     const left = this.#leftOut === 0 ? {} : { leftOut: this.#leftOut };
     return [
       { trace: 1, seed, scenario, replicas: ids, ...left },
@@ -102,7 +100,7 @@ export class Recording {
   }
 
   get #nowMs(): number {
-    return Math.round(this.#clock.nowMs * 1000) / 1000;
+    return Math.round(this.clock.nowMs * 1000) / 1000;
   }
 
   #add(event: JsonFields): void {

@@ -2,8 +2,8 @@
  * A simulated world: clock, network, machines, clients and judges, built from a plan and run to its end. The
  * same plan gives the same run, event by event. The first violation ends the run; nothing is tried again.
  */
-import { NO_TOKEN, OWN_TOKEN, type Revision, type TokenId } from '@kvd/protocol';
-import type { ReplicaId } from '@kvd/paxos';
+import { NO_TOKEN, OWN_TOKEN, PROMPT_LEVEL, type Revision, type TokenId } from '@kvd/protocol';
+import { levelOf, type ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/store';
 import { DiskBudget } from '../faults/disk-budget.js';
 import { FaultInjector } from '../faults/injector.js';
@@ -13,9 +13,8 @@ import { Ledger } from '../judges/ledger.js';
 import { Rollbacks } from '../judges/rollbacks.js';
 import { States } from '../judges/states.js';
 import { Told } from '../judges/told.js';
-import { toldSurroundings } from '../judges/told-surroundings.js';
 import { judgeRun } from '../judges/verdict.js';
-import { asViolation, safety, Violation } from '../judges/violation.js';
+import { asViolation, liveness, safety, type Violation } from '../judges/violation.js';
 import { Votes } from '../judges/votes.js';
 import { type Founding, foundingOf } from '../machine/founding.js';
 import { Host } from '../machine/host.js';
@@ -25,7 +24,8 @@ import type { Station } from '../network/station.js';
 import type { Parts } from '../parts.js';
 import type { ClientPlan, Operation, Plan } from '../plan/plan.js';
 import { Reference } from '../reference/reference.js';
-import { type Scenario, scenarioNamed } from '../scenarios/index.js';
+import { scenarioNamed } from '../scenarios/index.js';
+import type { Scenario } from '../scenarios/scenario.js';
 import { SimClient } from '../workload/client.js';
 import { History } from '../workload/history.js';
 import { Operator } from '../workload/operator.js';
@@ -35,7 +35,7 @@ import { createWatchers, watchForAWhile } from '../workload/watchers.js';
 import { VirtualClock } from './clock.js';
 import { Journal } from './journal.js';
 import type { Outcome } from './outcome.js';
-import { Random } from './random.js';
+import { Random, times } from './random.js';
 import { Recording } from './recording.js';
 
 const BOUNDS_EVERY_MS = 500;
@@ -51,7 +51,21 @@ const LASTS_MS = 30_000;
 /** Several times what the busiest runs take. A run that needs more is in an endless loop. */
 const EVENTS_MAX = 3_000_000;
 
+export interface RunOptions {
+  readonly parts?: Parts;
+  /** Keep the readable lines too. */
+  readonly trace?: boolean;
+  /** Record what the console plays. */
+  readonly records?: boolean;
+}
+
+/** Runs one plan. */
+export function simulate(plan: Plan, options: RunOptions = {}): Promise<Outcome> {
+  return new World(plan, options).run();
+}
+
 export class World {
+  readonly parts: Parts;
   readonly clock = new VirtualClock();
   readonly random: Random;
   readonly journal: Journal;
@@ -86,11 +100,9 @@ export class World {
 
   constructor(
     readonly plan: Plan,
-    readonly parts: Parts,
-    trace: boolean,
-    /** Record what the console plays. */
-    records = false,
+    { parts = {}, trace = false, records = false }: RunOptions,
   ) {
+    this.parts = parts;
     const { clock } = this;
     this.random = new Random(plan.seed, 'world');
     this.votes = new Votes(plan.witnesses);
@@ -99,17 +111,24 @@ export class World {
     const fastest = Math.max(...plan.drift, plan.spares > 0 ? 1 : 0);
     this.reference = new Reference((lease) => this.ledger.onExpired(lease));
     this.states = new States(() => clock.nowMs, fastest, this.reference);
-    this.told = new Told(this.states, toldSurroundings(this, fastest));
+    const time = { nowMs: () => clock.nowMs, fastest, tickMs: plan.tickMs };
+    const weathers = [
+      plan.weather,
+      ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.weather : [])),
+    ];
+    this.told = new Told(this.states, {
+      ...time,
+      isOld: () => this.lowestLevel < PROMPT_LEVEL,
+      isInOrder: !plan.lateFrames && weathers.every(({ reordering }) => reordering === 0),
+    });
     this.ledger = new Ledger(this.reference, this.states, {
-      nowMs: () => clock.nowMs,
-      fastest,
-      tickMs: plan.tickMs,
+      ...time,
       leadersSince: (sinceMs) => this.leaderships.filter(({ atMs }) => atMs >= sinceMs).length,
     });
     this.history = new History(() => clock.nowMs);
     this.founding = foundingOf(plan);
     this.scenario = scenarioNamed(plan.scenario);
-    this.hosts = Array.from({ length: plan.replicas + plan.spares }, (_, i) => new Host(i + 1, this));
+    this.hosts = times(plan.replicas + plan.spares, (i) => new Host(i + 1, this));
     this.machines = [...this.hosts];
     this.network = new Network(
       this.hosts,
@@ -165,7 +184,15 @@ export class World {
     return this.scenario?.isHopeless === true;
   }
 
-  /** Adds a second machine for the same replica. */
+  /** The lowest level of the cluster as a whole and of the programs on its machines. */
+  private get lowestLevel(): number {
+    const configuration = this.votes.chain.governing(this.states.appliedThrough + 1);
+    return Math.min(
+      configuration === null ? 0 : levelOf(configuration),
+      ...this.machines.map(({ level }) => level),
+    );
+  }
+
   addTwin(host: Host): Host {
     const twin = new Host(host.id, this, TWIN_NUMBERS + this.machines.length);
     this.machines.push(twin);
@@ -220,7 +247,11 @@ export class World {
       });
       network.flush();
       if (!more) return false;
-      if (clock.events > EVENTS_MAX) this.guard(() => tooBusy(clock.events, clock.nowMs));
+      if (clock.events > EVENTS_MAX)
+        this.violation ??= liveness(
+          'busy',
+          `${clock.events} events in ${(clock.nowMs / 1000).toFixed(0)} virtual seconds`,
+        );
       if (this.unsettled) return true;
     }
     return false;
@@ -326,8 +357,4 @@ export class World {
       ...(recording !== null && { recording: recording.lines(this.plan, this.violation) }),
     };
   }
-}
-
-function tooBusy(events: number, atMs: number): never {
-  throw new Violation('liveness', 'busy', `${events} events in ${(atMs / 1000).toFixed(0)} virtual seconds`);
 }

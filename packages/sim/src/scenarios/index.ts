@@ -3,8 +3,9 @@
  * says which faults it injects, at times and on victims drawn from the seed, and what must be true at the end
  * besides what every run is judged by. The cluster and the clients are drawn as for any seed.
  */
-import { drawOperations, drawShape } from '../plan/generate.js';
-import { drawDataOperations } from '../plan/generate-data.js';
+import { Dice, inOrder } from '../plan/dice.js';
+import { drawShape, randomPlan } from '../plan/generate.js';
+import { drawOperations } from '../plan/generate-operations.js';
 import type { Plan } from '../plan/plan.js';
 import { Random } from '../run/random.js';
 import { CLOCKS_AND_CLIENTS } from './clients.js';
@@ -15,8 +16,6 @@ import { NETWORKS } from './networks.js';
 import { ROLE_KILLS } from './roles.js';
 import type { Scenario } from './scenario.js';
 import { WITNESSES } from './witnesses.js';
-
-export type { Scenario } from './scenario.js';
 
 export const SCENARIOS: readonly Scenario[] = [
   ...CRASHES,
@@ -32,21 +31,30 @@ export function scenarioNamed(name: string): Scenario | undefined {
   return SCENARIOS.find((scenario) => scenario.name === name);
 }
 
-export function scenarioPlan(scenario: Scenario, seed: number, replicas: number | null): Plan {
-  const random = new Random(seed, `scenario ${scenario.name}`);
-  const size = replicas ?? Math.max(scenario.replicasMin, random.pick([3, 3, 3, 5, 4, 2, 1, 7]));
-  const drawn: Plan = {
+/**
+ * Makes the plan that a seed stands for: a scenario, or a random mixture if `name` is null. With `replicas` null, the
+ * seed decides. @throws Error for an unknown scenario
+ */
+export function planOf(seed: number, replicas: number | null, name: string | null): Plan {
+  if (name === null) return randomPlan(seed, replicas);
+  const scenario = scenarioNamed(name);
+  if (scenario === undefined) throw new Error(`there is no scenario ${name}`);
+  const { replicasMin = 3, shape, data, moves = (atMs) => atMs } = scenario;
+  const random = new Random(seed, `scenario ${name}`);
+  const size = replicas ?? Math.max(replicasMin, random.pick([3, 3, 3, 5, 4, 2, 1, 7]));
+  const drawn = {
     seed,
-    scenario: scenario.name,
-    ...drawShape(random, size, new Random(seed, `limits ${scenario.name}`)),
+    scenario: name,
+    ...drawShape(random, size, new Random(seed, `limits ${name}`)),
     faults: [],
     operations: [],
   };
-  const shaped = scenario.shape?.({ ...drawn, operations: [] }) ?? drawn;
-  const faults = [...scenario.faults(random.fork('faults'), shaped)].sort((a, b) => a.atMs - b.atMs);
-  const operations = [
-    ...drawOperations(random.fork('operations'), shaped, faults),
-    ...drawDataOperations(random.fork('data'), shaped, faults, scenario.data ?? random.pick([0, 0, 1, 1, 2])),
-  ].sort((a, b) => a.atMs - b.atMs);
-  return { ...shaped, faults, operations: scenario.operations?.(operations, shaped) ?? operations };
+  const plan = { ...drawn, ...shape?.(drawn) };
+  const faults = inOrder([scenario.faults(new Dice(random.seed(), 'faults', plan), plan)].flat());
+  const operations = [...drawOperations(random, plan, faults, data), ...plan.operations];
+  return {
+    ...plan,
+    faults,
+    operations: operations.map((operation, i) => ({ ...operation, atMs: moves(operation.atMs, plan, i) })),
+  };
 }

@@ -1,22 +1,17 @@
 /** Scenarios of roles that are killed and restored while something else goes wrong on the same machines. */
-import type { Fault, Plan } from '../plan/plan.js';
-import type { Random } from '../run/random.js';
-import { electionMs, type Scenario } from './scenario.js';
-
-const ROLES = ['acceptor', 'learner', 'proposer'] as const;
-
-const anyId = (random: Random, { replicas }: Plan): number => random.integer(1, replicas);
+import { ask, crash, cutOff, type Dice } from '../plan/dice.js';
+import type { Fault, Target } from '../plan/plan.js';
+import { add, every, type Scenario } from './scenario.js';
 
 /** Draws a write error that ends before anybody gives up. */
-function noSpace(random: Random, replica: number, parts: readonly ('log' | 'state')[], atMs: number): Fault {
-  const [part, extent] = [random.pick(parts), random.pick(['once', 'always'] as const)];
+function noSpace(dice: Dice, replica: number, parts: readonly ('log' | 'state')[], atMs: number): Fault {
   return {
     kind: 'write-error',
     replica,
-    part,
+    part: dice.pick(parts),
     error: 'no-space',
-    extent,
-    forMs: random.between(10, 500),
+    extent: dice.pick(['once', 'always']),
+    forMs: dice.between(10, 500),
     atMs,
   };
 }
@@ -25,101 +20,65 @@ export const ROLE_KILLS: readonly Scenario[] = [
   {
     name: 'roles-on-a-full-disk',
     title: 'roles are killed and restored while their log has no space',
-    replicasMin: 3,
-    faults: (random, plan) =>
-      Array.from({ length: 10 }, (_, i) => 1500 + i * 2000).flatMap((atMs): Fault[] => {
-        const replica = anyId(random, plan);
-        const downMs = electionMs(plan, random, 0.1, 3);
-        return [
-          { kind: 'kill-role', replica, role: random.pick(ROLES), downMs, atMs },
-          noSpace(random, replica, ['log'], atMs + random.between(-200, 500)),
-          {
-            kind: 'crash',
-            replica: 'leader',
-            downMs: electionMs(plan, random, 0.5, 3),
-            writes: random.pick(['lost', 'some', 'all']),
-            sideLags: false,
-            fuse: null,
-            atMs: atMs + random.between(200, 1500),
-          },
-        ];
-      }),
+    faults: every(2000, 10, (dice, atMs) => {
+      const replica = dice.founder();
+      return [
+        { kind: 'kill-role', replica, downMs: dice.elections(0.1, 3), role: dice.role(), atMs },
+        noSpace(dice, replica, ['log'], atMs + dice.between(-200, 500)),
+        crash('leader', dice.elections(0.5, 3), dice.writes(), null, atMs + dice.between(200, 1500)),
+      ];
+    }),
   },
   {
     name: 'snapshots-and-roles',
     title: 'roles are killed, states fail, leaders stop and messages repeat while snapshots are under way',
-    replicasMin: 3,
-    shape: (plan) => ({
-      ...plan,
+    shape: ({ weather }) => ({
       alpha: 2,
       inFlightSlots: 2,
       snapshotSlots: 1,
-      weather: { ...plan.weather, duplication: 0.3, reordering: 0.3, jitterMs: 20 },
+      weather: { ...weather, duplication: 0.3, reordering: 0.3, jitterMs: 20 },
     }),
-    faults: (random, plan) =>
-      Array.from({ length: 7 }, (_, i) => 1500 + i * 3000).flatMap((atMs): Fault[] => {
-        const replica = anyId(random, plan);
-        const backMs = atMs + 1200;
-        const laterMs = backMs + random.between(0, 600);
-        return [
-          {
-            kind: 'partition',
-            side: [replica],
-            oneWay: false,
-            noticed: random.chance(0.5),
-            forMs: backMs - atMs,
-            atMs,
-          },
-          { kind: 'slow-disk', replica, factor: random.pick([10, 50, 300]), forMs: 600, atMs: backMs },
-          {
-            kind: 'kill-role',
-            replica: random.chance(0.7) ? 'leader' : anyId(random, plan),
-            role: random.pick(['learner', 'learner', 'acceptor']),
-            downMs: electionMs(plan, random, 0.05, 1),
-            atMs: backMs + random.between(0, 400),
-          },
-          random.chance(0.5)
-            ? { kind: 'stop', replica: 'leader', downMs: plan.electionTimeoutMs, atMs: laterMs }
-            : noSpace(random, anyId(random, plan), ['state'], laterMs),
-        ];
-      }),
+    faults: every(3000, 7, (dice, atMs) => {
+      const replica = dice.founder();
+      const backMs = atMs + 1200;
+      const laterMs = backMs + dice.between(0, 600);
+      return [
+        cutOff(replica, backMs - atMs, atMs, dice.chance(0.5)),
+        { kind: 'slow-disk', replica, factor: dice.pick([10, 50, 300]), forMs: 600, atMs: backMs },
+        {
+          kind: 'kill-role',
+          replica: dice.chance(0.7) ? 'leader' : dice.founder(),
+          role: dice.pick(['learner', 'learner', 'acceptor']),
+          downMs: dice.elections(0.05, 1),
+          atMs: backMs + dice.between(0, 400),
+        },
+        dice.chance(0.5)
+          ? { kind: 'stop', replica: 'leader', downMs: dice.plan.electionTimeoutMs, atMs: laterMs }
+          : noSpace(dice, dice.founder(), ['state'], laterMs),
+      ];
+    }),
   },
   {
     name: 'members-and-roles',
     title: 'members change while roles are killed, leadership moves and disks are full',
-    replicasMin: 3,
-    shape: (plan) => ({
-      ...plan,
-      spares: 1,
-      alpha: plan.seed % 3 === 0 ? 8 : 2,
-      inFlightSlots: 2,
-      snapshotSlots: 4,
+    shape: ({ seed }) => ({ spares: 1, alpha: seed % 3 === 0 ? 8 : 2, inFlightSlots: 2, snapshotSlots: 4 }),
+    faults: every(2600, 8, (dice, atMs, i) => {
+      const founder = dice.founder();
+      const type = ([null, 'remove', 'move-leader', 'demote', 'promote'] as const)[i % 5];
+      const kill = (replica: Target): Fault => ({
+        kind: 'kill-role',
+        replica,
+        role: dice.role(),
+        downMs: dice.elections(0.01, 2),
+        atMs: atMs + dice.between(0, 1500),
+      });
+      return [
+        // The spare comes and goes. Then a founder is made to lead, demoted and promoted.
+        type ? ask(atMs, { type, replica: type === 'remove' ? dice.spare : founder }) : add(atMs, dice.spare),
+        kill(dice.founder()),
+        kill('leader'),
+        noSpace(dice, dice.founder(), ['log', 'state'], atMs + dice.between(0, 1000)),
+      ];
     }),
-    faults: (random, plan) =>
-      Array.from({ length: 8 }, (_, i) => ({ i, atMs: 1500 + i * 2600 })).flatMap(({ i, atMs }): Fault[] => {
-        const spare = plan.replicas + 1;
-        const replica = anyId(random, plan);
-        const asks = [
-          { type: 'add', replica: spare, promote: true },
-          { type: 'remove', replica: spare },
-          { type: 'move-leader', replica },
-          { type: 'demote', replica },
-          { type: 'promote', replica },
-        ] as const;
-        const ask = asks[i % asks.length] ?? asks[0];
-        const kill = (victim: number | 'leader'): Fault => ({
-          kind: 'kill-role',
-          replica: victim,
-          role: random.pick(ROLES),
-          downMs: electionMs(plan, random, 0.01, 2),
-          atMs: atMs + random.between(0, 1500),
-        });
-        return [
-          { kind: 'members', ask, atMs },
-          kill(anyId(random, plan)),
-          kill('leader'),
-          noSpace(random, anyId(random, plan), ['log', 'state'], atMs + random.between(0, 1000)),
-        ];
-      }),
   },
 ];

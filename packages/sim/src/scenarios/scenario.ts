@@ -1,42 +1,36 @@
-/** What a scenario is, and the draws that several scenarios share. */
-import type { Fault, FaultAction, Operation, Plan, Target } from '../plan/plan.js';
-import type { Random } from '../run/random.js';
-import type { Rollbacks } from '../judges/rollbacks.js';
-import type { States } from '../judges/states.js';
-import type { Votes } from '../judges/votes.js';
-import type { Host } from '../machine/host.js';
+/** What a scenario is, and the draws, shapes and expectations that several scenarios share. */
+import { liveness } from '../judges/violation.js';
+import { ask, type Dice } from '../plan/dice.js';
+import type { ClientPlan, Fault, FaultAction, Fuse, Plan, Weather, WritesAtCrash } from '../plan/plan.js';
+import type { Cluster } from '../run/cluster.js';
+import { times } from '../run/random.js';
 import type { Operator } from '../workload/operator.js';
 
 /** What a scenario can look at when its run has ended. */
-export interface EndedRun {
-  readonly plan: Plan;
-  /** Replica N is at index N - 1. */
-  readonly hosts: readonly Host[];
-  /** The hosts, followed by their twins. */
-  readonly machines: readonly Host[];
-  readonly votes: Votes;
-  readonly states: States;
-  readonly rollbacks: Rollbacks;
+export interface EndedRun extends Cluster {
   readonly operator: Operator;
-  /** The replicas that began to lead, in order. */
-  readonly leaderships: readonly { readonly atMs: number; readonly id: number }[];
   /** Reasons of the starts that were refused. */
   readonly refusals: readonly string[];
 }
+
+/** Draws one fault or several. */
+export type Draw = (dice: Dice, plan: Plan) => Fault | Fault[];
+/** The same for the `i`th of several moments. */
+export type DrawAt = (dice: Dice, atMs: number, i: number) => Fault | Fault[];
 
 export interface Scenario {
   readonly name: string;
   /** What happens and what must come of it, in a line for --list. */
   readonly title: string;
-  /** The scenario makes no sense with fewer replicas. */
-  readonly replicasMin: number;
-  /** Changes the drawn plan. */
-  readonly shape?: (plan: Plan) => Plan;
+  /** The scenario makes no sense with fewer replicas. Absent: 3. */
+  readonly replicasMin?: number;
+  /** Says what is different from the drawn plan. Its operations come after the drawn ones. */
+  readonly shape?: (plan: Plan) => Partial<Plan>;
   /** How many operations use the data model. Absent: drawn. */
   readonly data?: number;
-  readonly faults: (random: Random, plan: Plan) => readonly Fault[];
-  /** Changes the drawn operations. */
-  readonly operations?: (operations: readonly Operation[], plan: Plan) => readonly Operation[];
+  readonly faults: Draw;
+  /** Moves the `i`th operation to another time. */
+  readonly moves?: (atMs: number, plan: Plan, i: number) => number;
   /**
    * True when more disks are lost than the members survive. The cluster need not recover; only its safety is
    * judged.
@@ -46,58 +40,95 @@ export interface Scenario {
   readonly expect?: (run: EndedRun) => void;
 }
 
-/** Repeats a fault of one kind at random times. */
-export function often(
-  times: readonly [number, number],
-  draw: (random: Random, plan: Plan) => FaultAction,
-): Scenario['faults'] {
-  return (random, plan) =>
-    Array.from({ length: random.integer(...times) }, () => ({
-      ...draw(random, plan),
-      atMs: random.between(1500, plan.calmMs - 1000),
-    }));
+// When faults strike
+
+export function together(...draws: readonly Draw[]): Draw {
+  return (dice, plan) => draws.flatMap((draw) => draw(dice, plan));
 }
 
-export function anybody(random: Random, { replicas }: Plan): Target {
-  return random.chance(0.5) ? 'leader' : random.integer(1, replicas);
+export function firstThree(draw: Draw): Draw {
+  return (dice, plan) => [draw(dice, plan)].flat().slice(0, 3);
 }
 
-export function crash(writes: 'lost' | 'some' | 'all', what: 'send' | 'write' | null): Scenario['faults'] {
-  return often([4, 10], (random, plan) => ({
-    kind: 'crash',
-    replica: anybody(random, plan),
-    downMs: plan.electionTimeoutMs * random.between(0.1, 4),
-    writes,
-    sideLags: random.chance(0.5),
-    fuse: what === null ? null : { what, count: random.integer(1, 8) },
-  }));
+export function at(moments: readonly number[], draw: DrawAt): Draw {
+  return (dice) => moments.flatMap((atMs, i) => draw(dice, atMs, i));
 }
 
-export function electionMs({ electionTimeoutMs }: Plan, random: Random, low: number, high: number): number {
-  return electionTimeoutMs * random.between(low, high);
+/** Draws faults `count` times, from when the cluster is founded. */
+export function every(periodMs: number, count: number, draw: DrawAt): Draw {
+  return at(
+    times(count, (i) => 1500 + i * periodMs),
+    draw,
+  );
+}
+
+/** Draws a fault `least` to `most` times, at random moments. */
+export function often(least: number, most: number, draw: (dice: Dice) => FaultAction): Draw {
+  return (dice, { calmMs }) =>
+    times(dice.integer(least, most), () => ({ ...draw(dice), atMs: dice.between(1500, calmMs - 1000) }));
 }
 
 /** Draws single faults, far enough apart for a failover between them. */
-export function apart(draw: (random: Random, plan: Plan) => FaultAction): Scenario['faults'] {
-  return (random, plan) =>
-    [4000, 9000, 14_000].map((atMs) => ({ ...draw(random, plan), atMs: atMs + random.between(0, 500) }));
+export function apart(draw: (dice: Dice) => FaultAction): Draw {
+  return at([4000, 9000, 14_000], (dice, atMs) => ({ ...draw(dice), atMs: atMs + dice.between(0, 500) }));
 }
 
-const KVD_TIMING = { tickMs: 20, heartbeatMs: 60, electionTimeoutMs: 400 } as const;
-const MILD = { loss: 0, duplication: 0, reordering: 0, delayMs: 0.5, jitterMs: 1 } as const;
+// Faults
+
+export function crashes(writes: WritesAtCrash, what: Fuse['what'] | null): Draw {
+  return often(4, 10, (dice) => ({
+    kind: 'crash',
+    replica: dice.anybody(),
+    downMs: dice.elections(0.1, 4),
+    writes,
+    sideLags: dice.chance(0.5),
+    fuse: what && { what, count: dice.integer(1, 8) },
+  }));
+}
+
+export function add(atMs: number, replica: number, promote = true): Fault {
+  return ask(atMs, { type: 'add', replica, promote });
+}
+
+export function replace(atMs: number, leaves: number, replica: number): Fault {
+  return ask(atMs, { type: 'replace', replica, leaves });
+}
+
+// Shapes
+
+export const MILD: Weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 0.5, jitterMs: 1 };
+
+export function clientsWith({ clients }: Plan, change: Partial<ClientPlan>): Partial<Plan> {
+  return { clients: clients.map((client) => ({ ...client, ...change })) };
+}
+
+/** Logs are cut as early as possible, so a replica that lags needs a snapshot. */
+export function shortLogs(): Partial<Plan> {
+  return { alpha: 2, snapshotSlots: 1, batchCommands: 1 };
+}
 
 /** Gives the cluster kvd's default timing and a good network. */
-export const kvdTiming = (plan: Plan): Plan => ({
-  ...plan,
-  ...KVD_TIMING,
-  drift: plan.drift.map(() => 1),
-  weather: MILD,
-  syncMs: 0.5,
-  clients: plan.clients.map((client) => ({
-    ...client,
-    attemptMs: 200,
-    deadlineMs: 6000,
-    loyalty: 0,
-    slowMs: 0,
-  })),
-});
+export function kvdTiming(plan: Plan): Partial<Plan> {
+  return {
+    tickMs: 20,
+    heartbeatMs: 60,
+    electionTimeoutMs: 400,
+    drift: plan.drift.map(() => 1),
+    weather: MILD,
+    syncMs: 0.5,
+    ...clientsWith(plan, { attemptMs: 200, deadlineMs: 6000, loyalty: 0, slowMs: 0 }),
+  };
+}
+
+// Expectations
+
+/** Fails unless every founder that lost its directory votes again with its new incarnation. */
+export function expectReadmitted({ votes: { chain }, hosts }: EndedRun): void {
+  for (const { replicaId, incarnation } of chain.founding?.members ?? []) {
+    const host = hosts[replicaId - 1];
+    if (host?.identity?.incarnation === incarnation) continue;
+    const member = chain.members.find((one) => one.incarnation === host?.identity?.incarnation);
+    if (member === undefined || member.role === 'learner' || host?.replica?.node.status().votes !== true)
+      throw liveness('members', `replica ${replicaId} lost its disk and does not vote again`);
+  }
+}

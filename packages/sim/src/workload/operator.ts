@@ -16,26 +16,17 @@ import {
   type Response,
 } from '@kvd/protocol';
 import type { DiskBudget } from '../faults/disk-budget.js';
-import { findTarget } from '../faults/target.js';
 import { safety } from '../judges/violation.js';
-import type { Votes } from '../judges/votes.js';
 import type { Host } from '../machine/host.js';
 import type { Connections } from '../network/connections.js';
 import type { MemberAsk, Plan } from '../plan/plan.js';
-import type { VirtualClock } from '../run/clock.js';
-import type { Journal } from '../run/journal.js';
+import { type Cluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';
 
 /** What the operator needs of the world. */
-export interface OperatedWorld {
-  readonly plan: Plan;
-  readonly clock: VirtualClock;
-  readonly journal: Journal;
-  /** Replica N is at index N - 1. */
-  readonly hosts: readonly Host[];
+interface OperatedWorld extends Cluster {
   readonly connections: Connections;
   readonly budget: DiskBudget;
-  readonly votes: Votes;
 }
 
 const OPERATOR = 999;
@@ -80,7 +71,7 @@ export class Operator {
   /** Readmits replicas with a new disk, again and again, where the cluster does not do it by itself. */
   readmitLost(): void {
     const { world } = this;
-    for (const { replicaId } of world.votes.chain.latest?.configuration.members ?? []) {
+    for (const { replicaId } of world.votes.chain.members) {
       const isAsked = this.asked.some(
         ({ change, over }) => !over && change.type === 'readmit' && change.replicaId === replicaId,
       );
@@ -96,7 +87,7 @@ export class Operator {
    */
   returnRemoved(): void {
     const { votes, hosts, clock, plan } = this.world;
-    for (const { replicaId, incarnation, role } of votes.chain.latest?.configuration.members ?? []) {
+    for (const { replicaId, incarnation, role } of votes.chain.members) {
       const host = hosts[replicaId - 1];
       if (host?.isRemoved !== true || role !== 'learner' || host.identity?.incarnation !== incarnation)
         continue;
@@ -111,7 +102,7 @@ export class Operator {
   private hasOtherDisk(id: ReplicaId): boolean {
     const { votes, hosts } = this.world;
     const host = hosts[id - 1];
-    const member = votes.chain.latest?.configuration.members.find(({ replicaId }) => replicaId === id);
+    const member = votes.chain.members.find(({ replicaId }) => replicaId === id);
     return member !== undefined && host?.isUp === true && host.identity?.incarnation !== member.incarnation;
   }
 
@@ -240,10 +231,10 @@ export class Operator {
     }
     if (ask.type === 'replace') {
       const host = this.newcomer(ask.replica);
-      const { id: replaces } = findTarget(this.world.hosts, ask.leaves);
+      const { id: replaces } = findTarget(this.world, ask.leaves);
       return host && { type: 'add', replicaId: host.id, promote: true, replaces };
     }
-    const { id } = findTarget(this.world.hosts, ask.replica);
+    const { id } = findTarget(this.world, ask.replica);
     if (ask.type === 'promote') return { type: 'promote', replicaId: this.learner(id) };
     return { type: ask.type, replicaId: id };
   }
@@ -252,7 +243,7 @@ export class Operator {
     const { world } = this;
     const { chain } = world.votes;
     const free = world.hosts.filter((host) => {
-      if (chain.latest?.configuration.members.some(({ replicaId }) => replicaId === host.id)) return false;
+      if (chain.members.some(({ replicaId }) => replicaId === host.id)) return false;
       // A removed replica that does not know of its removal yet may still be needed.
       return !host.isInstalled || host.isRemoved || !chain.everNamed(host.identity);
     });
@@ -261,9 +252,7 @@ export class Operator {
   }
 
   private learner(preferred: ReplicaId): ReplicaId {
-    const learners = (this.world.votes.chain.latest?.configuration.members ?? []).filter(
-      ({ role }) => role === 'learner',
-    );
+    const learners = this.world.votes.chain.members.filter(({ role }) => role === 'learner');
     const chosen = learners.find(({ replicaId }) => replicaId === preferred) ?? learners[0];
     return chosen?.replicaId ?? preferred;
   }

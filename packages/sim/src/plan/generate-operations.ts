@@ -1,0 +1,94 @@
+/** Draws what the clients do. Most of it happens while faults strike. */
+import { type Random, times } from '../run/random.js';
+import { inOrder } from './dice.js';
+import type { Fault, Operation, OperationKind, Shape } from './plan.js';
+
+/** A list that has each kind as often as it is to be drawn. */
+function weighted(weights: Partial<Record<OperationKind, number>>): OperationKind[] {
+  return Object.entries(weights).flatMap(([kind, weight]) => Array(weight).fill(kind));
+}
+
+const BASIC_KINDS = weighted({ put: 6, get: 6, delete: 1, scan: 1, 'delete-range': 1, 'keyed-put': 1 });
+const DATA_KINDS = weighted({
+  txn: 5,
+  transfer: 5,
+  add: 3,
+  'fenced-add': 3,
+  hold: 3,
+  'get-past': 2,
+  'scan-past': 2,
+  'bank-past': 2,
+  history: 2,
+  compact: 1,
+  'set-retention': 1,
+  leases: 1,
+  watch: 1,
+});
+const PER_AMOUNT = 8;
+const TTL_MS_MIN = 150;
+
+/** `amount` says how many operations use the data model. Absent: drawn. */
+export function drawOperations(
+  random: Random,
+  shape: Shape,
+  faults: readonly Fault[],
+  amount?: number,
+): Operation[] {
+  return inOrder([
+    ...drawBasic(random.fork('operations'), shape, faults),
+    ...drawData(random.fork('data'), shape, faults, amount ?? random.pick([0, 0, 1, 1, 2])),
+  ]);
+}
+
+function drawBasic(
+  random: Random,
+  { keys, clients, electionTimeoutMs, calmMs }: Shape,
+  faults: readonly Fault[],
+): Operation[] {
+  return times(random.pick([60, 120, 160]), () => {
+    const key = random.integer(0, keys - 1);
+    const atMs =
+      faults.length > 0 && random.chance(0.6)
+        ? random.pick(faults).atMs + random.between(-0.5, 4) * electionTimeoutMs
+        : random.between(0, calmMs * 1.1);
+    return {
+      atMs: Math.max(0, atMs),
+      client: random.integer(0, clients.length - 1),
+      kind: random.pick(BASIC_KINDS),
+      key,
+      span: random.integer(1, Math.max(1, keys - key)),
+      valueBytes: random.chance(0.05) ? random.integer(100, 5000) : 0,
+    };
+  });
+}
+
+function drawData(
+  random: Random,
+  { keys, clients, electionTimeoutMs, calmMs }: Shape,
+  faults: readonly Fault[],
+  amount: number,
+): Operation[] {
+  const any = (kind: OperationKind): Operation => {
+    const key = random.integer(0, keys - 1);
+    const atMs =
+      faults.length > 0 && random.chance(0.6)
+        ? random.pick(faults).atMs + random.between(-1, 3) * electionTimeoutMs
+        : random.between(0, calmMs);
+    return {
+      // A holder keeps its lock for a while, and all leases must have ended before the run does.
+      atMs: Math.min(Math.max(0, atMs), calmMs * (kind === 'hold' ? 0.8 : 1)),
+      client: random.integer(0, clients.length - 1),
+      kind,
+      key: kind === 'hold' || kind === 'txn' || kind === 'add' ? random.integer(0, 3) : key,
+      span: 1,
+      valueBytes: 0,
+      dice: random.uint32(),
+      ttlMs: Math.max(TTL_MS_MIN, Math.round(electionTimeoutMs * random.pick([0.7, 1.5, 3, 6]))),
+    };
+  };
+  if (amount === 0) return [];
+  return [
+    { ...any('watch'), atMs: random.between(0, calmMs / 4) },
+    ...times(amount * PER_AMOUNT, () => any(random.pick(DATA_KINDS))),
+  ];
+}
