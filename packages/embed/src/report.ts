@@ -7,6 +7,8 @@ export interface ReplicaReport {
   readonly reason: string;
   /** Can it answer linearizable requests, itself or through the leader? */
   readonly ready: boolean;
+  /** Why no other replica should be stopped yet, although this one answers. Absent: it keeps up. */
+  readonly catchingUp?: string;
   /** The number of the leader that it knows; 0: none. */
   readonly leader: number;
   readonly clusterId: string;

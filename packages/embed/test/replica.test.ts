@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
-import { KvdError } from '@kvd/client';
+import { connect, KvdError } from '@kvd/client';
 import { type KvdSettings, type Replica, startReplica } from '@kvd/embed';
 import type { OptionName } from '@kvd/kvd';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
@@ -199,4 +199,39 @@ test('a replica ends with its program, however that ends, and the next one goes 
     t.equal((await run(way)).starts, index + 1, way);
   t.match(await run('exit'), { words: 'written' }, 'at the end a program can still write');
   await until(() => !replicas.some(isRunning), 'the end of all replicas');
+});
+
+test('signals that are meant for its program do not end a replica', async (t) => {
+  const replica = await start(t, { data: t.testdir({}) });
+  const { pid } = replica;
+  for (const signal of ['SIGTERM', 'SIGUSR2', 'SIGQUIT', 'SIGALRM'] as const) {
+    process.kill(pid, signal);
+    await replica.status();
+    t.equal(replica.pid, pid, signal);
+  }
+});
+
+test('copies are replaced one by one as the manual says, while a program counts', async (t) => {
+  const folder = t.testdir({});
+  const peers = (await freePorts(3)).map((port, index) => `${index + 1}=127.0.0.1:${port}`).join();
+  const startCopy = (id: number) => start(t, { id, peers, data: path.join(folder, String(id)) });
+  const copies = await Promise.all([1, 2, 3].map(startCopy));
+  const kv = await connect({ endpoints: copies.map(({ address }) => address ?? ''), timeoutMs: 60_000 });
+  t.teardown(() => kv.close());
+  let counted = Number((await kv.add('n', 1)).value);
+  let isOver = false;
+  const counting = (async () => {
+    for (; !isOver; counted++) await kv.add('n', 1);
+  })();
+  for (const old of copies) {
+    await old.stop();
+    const fresh = await startCopy(old.id);
+    await until(async () => {
+      const { ready, catchingUp } = await fresh.status();
+      return ready && catchingUp === undefined;
+    }, `the new copy ${old.id}`);
+  }
+  isOver = true;
+  await counting;
+  t.equal((await kv.get('n'))?.json(), counted);
 });

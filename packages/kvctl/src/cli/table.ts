@@ -3,7 +3,6 @@
  * The rows are in define/.
  */
 import type { Argv, Options } from 'yargs';
-import type { RunCommand } from '../commands/shell.js';
 import type { Context, GlobalArgs } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import type { GlobalOption } from './define/globals.js';
@@ -20,6 +19,13 @@ type Kinds = Readonly<Record<string, Kind<unknown>>>;
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
 /** What the command gets: the values by the names of its kinds, as in keepLease for --keep-lease. */
 type Args<K extends Kinds> = { readonly [N in keyof K as Camel<N>]: K[N] extends Kind<infer T> ? T : never };
+
+/** Runs a command of kvctl from its words. */
+export type RunCommand = (
+  words: readonly string[],
+  contextOf: (args: GlobalArgs) => Context,
+  inherited: readonly string[],
+) => Promise<ExitCode>;
 
 /** `runCli` is for the shell, `kvdFlags` are the words after -- of `kvctl cluster up`. */
 export interface Parts {

@@ -9,6 +9,7 @@ import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface, type Interface } from 'node:readline';
 import { typedAmong } from '../cli/global-options.js';
+import type { RunCommand } from '../cli/table.js';
 import { Context, type GlobalArgs } from '../context.js';
 import { makeDirectory } from '../directory.js';
 import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';
@@ -31,13 +32,6 @@ const OWN_COMMANDS = [
   { usage: 'lease, log, …', about: 'run any other command of kvctl, as kvctl --help lists them' },
   { usage: 'EXIT', about: 'leave (also QUIT, Ctrl-D)' },
 ];
-
-/** Runs a command of kvctl from its words. */
-export type RunCommand = (
-  words: readonly string[],
-  contextOf: (args: GlobalArgs) => Context,
-  inherited: readonly string[],
-) => Promise<ExitCode>;
 
 export async function shell(context: Context, runCommand: RunCommand): Promise<ExitCode> {
   return context.withClient((client) => new Shell(context, client, runCommand).run());
