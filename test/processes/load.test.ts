@@ -6,6 +6,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t, { type Test } from 'tap';
 import { jsonLines, kvctlBin, type RunResult, runProgram, startCluster } from '../support/cluster.js';
+import { HAS_TERMINAL, onTerminal } from '../support/terminal.js';
 
 const cluster = await startCluster({ replicas: 1 });
 t.teardown(() => cluster.close());
@@ -114,4 +115,25 @@ t.test('get --raw prints exactly the bytes of the value', async (t) => {
     t.equal(await run(t, 0, ['get', 'raw', '--raw']), value);
   }
   await run(t, 2, ['get', 'raw', '--raw', '-o', 'json']);
+});
+
+t.test('settings go below a folder, also when a load goes on', async (t) => {
+  const said = await run(t, 0, ['load', file('app.yml', 'db:\n  port: 05432\n'), '--under', 'team']);
+  t.match(said, /read as yaml\n.*line 2: paths are folders: db > port became the key db\/port/);
+  await run(t, 0, ['load', file('app.toml', '[db]\nv = 1.10\n'), '--under', 'team/']);
+  t.equal(await run(t, 0, ['scan', 'team/']), 'team/db/port\t05432\nteam/db/v\t1.10\n');
+  const stopped = await run(t, 4, ['load', '-', '--under', 'u'], '{"key":"a","value":"1"}\nno\n');
+  t.match(stopped, /go on with: kvctl load - --under u --from-line 2/);
+  await run(t, 2, ['load', '-', '--under', ''], 'a=1');
+});
+
+t.test('what a terminal would obey is shown; through a pipe, get passes it on', async (t) => {
+  const value = 'a\u001b[2J\u202eb\nc\rd';
+  await run(t, 0, ['put', 'hidden', value]);
+  t.equal(await run(t, 0, ['get', 'hidden']), `${value}\n`);
+  for (const command of ['scan', 'log'])
+    t.match(await run(t, 0, [command, 'hidden']), String.raw`a\x1b[2J\u202eb\nc\rd`);
+  if (!HAS_TERMINAL) return;
+  const terminal = onTerminal(t, [process.execPath, kvctlBin, '-e', cluster.address(1), 'get', 'hidden']);
+  t.ok(await terminal.says(/a\\x1b\[2J\\u202eb\r\nc\\x0dd/));
 });

@@ -166,6 +166,17 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   t.comment('what the README and the manual show');
   const installed = path.join(folder, 'node_modules', 'kvd');
   kvctl('-e', `127.0.0.1:${port}`, 'load', path.join(installed, 'data', 'sample.jsonl'));
+  for (const [name, text] of [
+    ['a.yaml', 'a:\n  b: 1'],
+    ['a.toml', '[a]\nb = 1'],
+  ] as const) {
+    writeFileSync(path.join(folder, name), text);
+    t.match(
+      kvctl('-e', `127.0.0.1:${port}`, 'load', path.join(folder, name)),
+      /loaded 1 /,
+      `the parser of ${name} is packed`,
+    );
+  }
   for (const { page, program, prints } of await shownPrograms((id) => `127.0.0.1:${port + id - 1}`)) {
     writeFileSync(path.join(folder, 'page.mjs'), program);
     t.match(run(process.execPath, ['page.mjs']), prints, page);

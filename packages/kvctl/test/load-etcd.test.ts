@@ -161,6 +161,21 @@ t.test('by TLS, as a user', async (t) => {
   t.match(wrong, { code: 2, stderr: /--from-key: \/does\/not\/exist/ });
 });
 
+t.test('a login that etcd no longer takes is made again', async (t) => {
+  const asked: string[] = [];
+  const recorded = etcd({ needsUser: true, asked });
+  let requests = 0;
+  const address = await serve(t, (request, response) => {
+    if (++requests !== 2) return recorded(request, response);
+    response.writeHead(400).end('{"code":3,"message":"etcdserver: revision of auth store is old"}');
+  });
+  t.intercept(process, 'env', { value: { ...process.env, KVCTL_FROM_PASSWORD: 'secret' } });
+  t.match(await load(['--from', `http://${address}`, '--from-user', 'root', '--prefix', 'app/']), {
+    code: 0,
+  });
+  t.same(asked.slice(0, 2), ['/v3/auth/authenticate', '/v3/auth/authenticate']);
+});
+
 t.test('what cannot be moved is named', async (t) => {
   const large = Buffer.alloc(2 ** 20 + 1, 'x').toString('base64');
   const grown = (text: string) => text.replace(Buffer.from('value 42').toString('base64'), large);

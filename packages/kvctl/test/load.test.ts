@@ -8,6 +8,7 @@ interface Options {
   readonly format?: LoadFormat;
   readonly encoding?: Encoding;
   readonly fromLine?: number;
+  readonly file?: string;
 }
 
 /**
@@ -79,25 +80,17 @@ t.test('base64 is taken as programs write it: in lines, for URLs, without paddin
 
 t.test('JSON that cannot be stored: the error has the line and the reason', async (t) => {
   const cases: [text: string, found: string | RegExp][] = [
-    [
-      '{\n "a": "1",\n "b": 2\n}',
-      /^3: "b" is a number, not text: put it in quotes; jq 'map_values\(tostring\)' FILE/,
-    ],
-    [
-      '[{"key":"a","value":1}]',
-      /^1: "value" is a number.*; jq -s 'flatten \| map\(.value \|= tostring\)' FILE/,
-    ],
-    ['; why\n[server]\nport = 1\n', /^1: load reads no \[sections\], as INI files have them; awk /],
-    ['[server]\nport = 1\n', /^1: load reads no \[sections\]/],
-    ['{"a":{"b":"c"}}', /^1: "a" is an object, not text: put its JSON in quotes/],
+    ['{"key":"a","value":1}', /^1: "value" is a number, not text: put it in quotes; --format json stores it/],
+    ['[{"key":"a","value":null}]', /^1: "value" is null/],
+    ['{"key":"a","host":"b"}', /^1: neither "value" .*; --format json reads it as settings/],
     ['[{"key":"a","value":"1"},\n{"key":"b"}]', '2: neither "value" nor "valueBase64" is there'],
-    ['["a"]', '1: not an object with "key" and "value"'],
+    ['["a"]', /^1: not an object with "key" and "value"; --format json/],
     ['{\n "a": "1",\n}', '2: not JSON: column 10: the comma before } is too much'],
     ['{“a”: "1"}', '1: not JSON: column 2: “ is a typographic quote; JSON has "'],
     ['"a"', /^1: not JSON, not a table/],
     ['// why\n{"a": "1"}', '1: not JSON: column 1: JSON has no comments'],
     ['```json\n{"a": "1"}\n```', "1: not JSON: column 1: '```json' where a value is wanted"],
-    ['a: 1', /^1: not JSON, not a table with the columns key and value, and not NAME=value; .* --format/],
+    ['a 1', /^1: not JSON, not a table with the columns key and value, and not NAME=value; .* --format/],
   ];
   for (const [text, found] of cases) t.match(await read(text), [found], text);
   const lines = '{"key":"a","value":"1"}\n{"key":"b","value":"2"\n{"key":"c","value":"3"}';
@@ -247,4 +240,110 @@ t.test('.env files are read', async (t) => {
     ['A=“x y”', /^1: “x y” has typographic quotes/],
   ];
   for (const [text, found] of cases) t.match((await read(text)).at(-1), found, text);
+});
+
+/** The entries without the notes. */
+async function entries(text: string, options?: Options): Promise<string[]> {
+  return (await read(text, options)).filter((found) => !/^\d+: /.test(found));
+}
+
+t.test('settings are stored as they are written, and their paths become folders', async (t) => {
+  const files = {
+    json: '{"app": {"id": 1234567890123456789, "v": 1.10, "agent": "007", "on": true,\n"since": "2024-01-02T03:04:05+01:00"}}',
+    yaml: '# why\napp:\n  id: 1234567890123456789\n  v: 1.10\n  agent: 007\n  on: true\n  since: 2024-01-02T03:04:05+01:00\n',
+    toml: '[app]\nid = 1234567890123456789\nv = 1.10 # why\nagent = "007"\non = true\nsince = 2024-01-02T03:04:05+01:00',
+    ini: '; why\n[app]\nid = 1234567890123456789\nv: 1.10\n\tagent=007\non = "true"\nsince = 2024-01-02T03:04:05+01:00',
+    'etcd-text':
+      'app/id\n1234567890123456789\napp/v\n1.10\napp/agent\n007\napp/on\ntrue\napp/since\n2024-01-02T03:04:05+01:00\n',
+    'consul-text':
+      'app/id:1234567890123456789\napp/v:1.10\napp/agent:007\napp/on:true\napp/since:2024-01-02T03:04:05+01:00\n',
+  };
+  const stored = [
+    'id=1234567890123456789',
+    'v=1.10',
+    'agent=007',
+    'on=true',
+    'since=2024-01-02T03:04:05+01:00',
+  ].map((entry) => `app/${entry}`);
+  for (const [format, text] of Object.entries(files)) {
+    t.same(await entries(text, { format: format as LoadFormat }), stored, format);
+    t.same(await entries(text), stored, `${format}, found out`);
+    t.same(
+      await entries(text.replaceAll('\n', '\r\n'), { file: `a.${format}` }),
+      stored,
+      `${format} of Windows`,
+    );
+  }
+});
+
+t.test('load says what became what', async (t) => {
+  t.same(await read('{"a":{"b":1,"c":null},\n"l":["x",{"y":2}],"e":[],"header":{"title":"t"}}'), [
+    '1: paths are folders: a > b became the key a/b',
+    'a/b=1',
+    '1: left out a/c: it is null or empty',
+    '2: items of lists are numbered: l > 0 became the key l/0',
+    'l/0=x',
+    'l/1/y=2',
+    '2: left out e: it is null or empty',
+    'header/title=t',
+  ]);
+  t.same(await entries('[{"key":"a","value":1.10},{"key":"b","value":{"c": 1e3}}]'), [
+    'a=1.10',
+    'b={"c": 1e3}',
+  ]);
+  t.same(await entries('{"key":"a","host":"b"}', { format: 'json' }), ['key=a', 'host=b']);
+  const yaml =
+    'base: &b\n  no: no\n  007: "null"\nown:\n  <<: *b\n  no: yes\n  gone: ~\ntext: |\n  a\n  b\n---\nl: [1.0]';
+  t.same(await entries(yaml), [
+    'base/no=no',
+    'base/007=null',
+    'own/no=yes',
+    'own/007=null',
+    'text=a\nb\n',
+    'l/0=1.0',
+  ]);
+  t.same(
+    await entries(yaml, { fromLine: 6 }),
+    ['own/no=yes', 'own/007=null', 'text=a\nb\n', 'l/0=1.0'],
+    'aliases are not skipped',
+  );
+  const toml = 'a.b = 0xFF\n[[s]]\nn = "x\\ty"\n[[s]]\nn = { m = [1_000] }';
+  t.same(await entries(toml, { format: 'toml' }), ['a/b=0xFF', 's/0/n=x\ty', 's/1/n/m/0=1_000']);
+  t.same(await read('[remote "a"]\nc = #fff\nu = h://x;y#z ; why\nq = "a ; b"\nbare\nl =\n  a>=1\n  b'), [
+    '1: read as ini',
+    '2: paths are folders: remote > a > c became the key remote/a/c',
+    'remote/a/c=#fff',
+    "3: left out the comment '; why'; in quotes it is part of the value",
+    'remote/a/u=h://x;y#z',
+    'remote/a/q=a ; b',
+    '5: bare has no value, and is stored empty',
+    'remote/a/bare=',
+    'remote/a/l=a>=1\nb',
+    '7: it is indented, so it continues the value of remote/a/l',
+    '8: it is indented, so it continues the value of remote/a/l',
+  ]);
+  t.same(
+    await read('a.b = [1]', { file: 'x.toml' }),
+    ['1: read as env; --format toml reads it as its name says', 'a.b=[1]'],
+    'as in 0.3.0',
+  );
+});
+
+t.test('what is wrong or ambiguous is refused, with a format that fits', async (t) => {
+  const cases: [text: string, found: RegExp, options?: Options][] = [
+    ['[a.b]\nc = 1', /^1: --format toml and --format ini read different entries/],
+    ['[a]\nb = 007', /^2: not TOML: .*; --format ini would read it/, { file: 'x.toml' }],
+    ['[a]\nb = c\nno such line', /^3: not \[section\], NAME = value/],
+    ['foo\nbar\n', /--format etcd-text would read it/],
+    ['a/1\nline 1\nline 2\na/2\nx\n', /^5: .* several lines .* etcdctl get -w json/],
+    ['a/1\n\na/2\n\n', /--keys-only/],
+    ['a/1:{\n  "b":1\n}\n', /^2: .* several lines .* consul kv export/],
+    ['a/1:x: 1\ny: 2\n', /^2: .* several lines/, { format: 'consul-text' }],
+    ['a: 1\n\tb: 2', /not YAML/],
+    ['a: 1\na: 2', /^2: not YAML: a is there twice/],
+    ['a: &a\n  b: *a', /levels/],
+    ['words', /a value without a name/, { format: 'yaml' }],
+    ['a: [\nb', /not YAML/, { fromLine: 5 }],
+  ];
+  for (const [text, found, options] of cases) t.match(await read(text, options), [found], text);
 });

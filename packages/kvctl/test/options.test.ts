@@ -157,6 +157,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'run --concurrency': { words: ['run', 'READS'], option: ['--concurrency', '2'] },
   'run --keep-going': { words: ['run', 'SCRIPT'], option: ['--keep-going'] },
   'load --format': 'packages/kvctl/test/load.test.ts',
+  'load --under': LOAD,
   'load --lease': LOAD,
   'load --from-line': LOAD,
   ...Object.fromEntries(

@@ -10,7 +10,7 @@ import {
 import { isUtf8 } from 'node:buffer';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { type Encoding, parseBytes, parseKey, printableAs } from '../io/bytes.js';
+import { type Encoding, escaped, parseBytes, parseKey, printableAs } from '../io/bytes.js';
 import { entryFields } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
 import { type PastArgs, revisionOf } from '../past.js';
@@ -119,13 +119,18 @@ export async function get(context: Context, { keys, raw, ...past }: GetArgs): Pr
   });
 }
 
-async function showValue({ out }: Context, entry: Entry, raw: boolean): Promise<void> {
+async function showValue({ out, encoding }: Context, entry: Entry, raw: boolean): Promise<void> {
   if (out.format === 'json') {
     await out.result(entryFields(entry));
     return;
   }
-  await out.write(entry.value);
-  if (!raw && isUtf8(entry.value) && entry.value.at(-1) !== 10) await out.write('\n');
+  const { value } = entry;
+  const isText = isUtf8(value);
+  // Anybody may have written the value, and a terminal obeys escape sequences.
+  if (out.isTerminal && !raw)
+    await out.write(isText ? escaped(entry.text()) : `${printableAs(encoding, value)}\n`);
+  else await out.write(value);
+  if (!raw && isText && value.at(-1) !== 10) await out.write('\n');
 }
 
 export interface DelArgs {

@@ -3,8 +3,8 @@ import type { KvdClient } from '@kvd/client';
 import { bytesField, leaseField, PlainText } from '@kvd/protocol';
 import { stat } from 'node:fs/promises';
 import type { Context } from '../context.js';
-import { EXIT, type ExitCode } from '../errors.js';
-import { parseBytes } from '../io/bytes.js';
+import { EXIT, type ExitCode, usage } from '../errors.js';
+import { type Encoding, parseBytes } from '../io/bytes.js';
 import { checkInput, nameOf, openText } from '../io/input.js';
 import { ProgressBar } from '../io/progress-bar.js';
 import type { LoadFormat } from '../load/formats.js';
@@ -15,25 +15,29 @@ export interface LoadArgs {
   readonly file: string;
   readonly format: LoadFormat;
   readonly lease?: number | undefined;
+  readonly under?: string | undefined;
   readonly fromLine?: number | undefined;
 }
 
 type FileOptions = ReadOptions & StoreOptions & { readonly onBytes?: (bytes: number) => void };
 
 export async function load(context: Context, { file, ...args }: LoadArgs): Promise<ExitCode> {
+  const under = args.under === undefined ? undefined : folderOf(args.under, context.encoding);
   await checkInput(file);
   const startMs = performance.now();
   const [bar, length] = [new ProgressBar('loading'), await lengthOf(file)];
   let read = 0;
   const tally = new LoadTally();
+  // Advice to load again must lead to the same keys.
+  const again = `kvctl load ${file}${args.format === 'auto' ? '' : ` --format ${args.format}`}${under ? ` --under ${args.under}` : ''}`;
   try {
     const onBytes = (bytes: number) => bar.show((read += bytes), length);
     const { encoding, note, stop } = context;
-    const options = { ...args, encoding, stop, note, onBytes };
-    await context.withClient((client) => loadFile(client, file, options, tally));
+    const options = { ...args, file, under, encoding, stop, note, onBytes };
+    await context.withClient((client) => loadFile(client, file, options, tally, again));
   } finally {
     bar.end();
-    for (const note of notesOf(tally, file)) context.out.note(`kvctl: ${note}`);
+    for (const note of notesOf(tally, file, again)) context.out.note(`kvctl: ${note}`);
   }
   const { loaded } = tally;
   const ms = Math.round(performance.now() - startMs);
@@ -42,6 +46,15 @@ export async function load(context: Context, { file, ...args }: LoadArgs): Promi
   await context.out.result(json, `loaded ${loaded} entries in ${(ms / 1000).toFixed(1)} s`);
   return EXIT.done;
 }
+
+function folderOf(name: string, encoding: Encoding): Uint8Array {
+  const bytes = parseBytes(name, encoding);
+  // In a script an empty name is a variable that was not set.
+  if (bytes.length === 0) throw usage('--under needs the name of a folder');
+  return bytes.at(-1) === SLASH ? bytes : Uint8Array.of(...bytes, SLASH);
+}
+
+const SLASH = 0x2f;
 
 /**
  * Stores every entry of a file.
@@ -54,24 +67,25 @@ export async function loadFile(
   file: string,
   { onBytes, ...options }: FileOptions = {},
   tally = new LoadTally(),
+  again = `kvctl load ${file}`,
 ): Promise<LoadTally> {
   const entries = readEntries(openText(file, onBytes, new PlainText(true)), options);
   const stopped = await storeEntries(client, entries, tally, options);
   if (stopped === null) return tally;
   const { line, error } = stopped;
   if (error instanceof Error)
-    error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${howToGoOn(file, line, tally.loaded)}`;
+    error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${howToGoOn(again, line, tally.loaded)}`;
   throw error;
 }
 
-function howToGoOn(file: string, line: number, stored: number): string {
+function howToGoOn(again: string, line: number, stored: number): string {
   if (stored === 0) return 'Nothing is stored.';
   const entries = stored === 1 ? '1 entry is' : `${stored} entries are`;
-  return `${entries} stored; once the line is right, go on with: kvctl load ${file} --from-line ${line}`;
+  return `${entries} stored; once the line is right, go on with: ${again} --from-line ${line}`;
 }
 
 /** Remarks on a loaded file: what was left out, and how to load it. */
-function notesOf({ places, leased, notes }: LoadTally, file: string): string[] {
+function notesOf({ places, leased, notes }: LoadTally, file: string, again: string): string[] {
   const texts = notes.shown.map((note) => `${nameOf(file)}: ${note}`);
   if (notes.count > notes.shown.length)
     texts.push(`… and ${notes.count - notes.shown.length} more such lines`);
@@ -80,7 +94,7 @@ function notesOf({ places, leased, notes }: LoadTally, file: string): string[] {
   if (leased.count > 0)
     texts.push(
       `left out, because they had a lease: ${listOf(leased)}; to load them with a new lease: ` +
-        `kvctl load ${file} --lease "$(kvctl lease grant SECONDS)"`,
+        `${again} --lease "$(kvctl lease grant SECONDS)"`,
     );
   return texts;
 }

@@ -48,11 +48,23 @@ export function printable(bytes: Uint8Array): string {
 export function printableAs(typedAs: Encoding, bytes: Uint8Array): string {
   const encoding = typedAs === 'hex' ? 'hex' : 'base64';
   if (!isUtf8(bytes)) return `${encoding}:${Buffer.from(bytes).toString(encoding)}`;
-  let text = '';
-  for (const c of Buffer.from(bytes).toString('utf8')) {
-    const code = c.codePointAt(0) ?? 0;
-    const control = code < 0x20 || (code >= 0x7f && code < 0xa0);
-    text += ESCAPES[c] ?? (control ? `\\x${code.toString(16).padStart(2, '0')}` : c);
-  }
-  return text;
+  return escaped(
+    Buffer.from(bytes)
+      .toString('utf8')
+      .replace(/[\n\r\t\\]/g, (c) => ESCAPES[c] ?? c),
+  );
+}
+
+/**
+ * Characters that a terminal obeys instead of showing them: controls except tab and line ends, and what turns the
+ * direction of text or cannot be seen. The joiners U+200C and U+200D stay: Persian and emoji are written with them.
+ */
+const OBEYED = /(?![\t\n]|\r\n)[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\u2060-\u2064\ufeff]/gu;
+
+/** Writes such characters as `\x1b` or `\u202e`. */
+export function escaped(text: string): string {
+  return text.replace(OBEYED, (c) => {
+    const hex = c.charCodeAt(0).toString(16);
+    return hex.length > 2 ? `\\u${hex.padStart(4, '0')}` : `\\x${hex.padStart(2, '0')}`;
+  });
 }

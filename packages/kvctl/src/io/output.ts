@@ -23,6 +23,10 @@ export class Output {
     return this.stdout.columns || 80;
   }
 
+  get isTerminal(): boolean {
+    return this.stdout.isTTY;
+  }
+
   /** Writes one result: `json` as a line, or `text` unless it is undefined. */
   async result(json: unknown, text?: string): Promise<void> {
     const line = json instanceof JsonText ? inOneLine(json) : JSON.stringify(json);

@@ -1,4 +1,7 @@
-/** What the readers of `kvctl load` return for each entry of a file, whatever its format. */
+/** What the readers of `kvctl load` return for each entry of a file, whatever its format. Pure. */
+import { reasonOf } from '../errors.js';
+import { type Encoding, parseBytes } from '../io/bytes.js';
+
 export interface LoadEntry {
   /** The line where the entry begins, counted from 1. */
   readonly line: number;
@@ -21,6 +24,114 @@ export interface LineNote {
 }
 
 export type LoadItem = LoadEntry | BadEntry | LineNote;
+
+export const isBad = (item: LoadItem): item is BadEntry => 'problem' in item;
+
+/**
+ * Reads the entry in the fields `key` or `keyBase64`, and `value` or `valueBase64`.
+ *
+ * @param encoding of `key` and `value`
+ * @param name what a problem calls the entry, when the file has no such fields
+ */
+export function readEntry(fields: Fields, line: number, encoding: Encoding, name?: string): LoadItem {
+  try {
+    const key = readField(fields, 'key', encoding, name);
+    const value = readField(fields, 'value', encoding, name);
+    // 0 and an empty cell of a table mean no lease.
+    return { line, key, value, isLeased: Number(fields['lease'] ?? 0) !== 0 };
+  } catch (error) {
+    return { line, problem: reasonOf(error) };
+  }
+}
+
+export type Fields = Readonly<Record<string, unknown>>;
+
+function readField(fields: Fields, field: string, encoding: Encoding, name?: string): Uint8Array {
+  const inBase64 = `${field}Base64`;
+  const isText = fields[field] !== undefined;
+  if (isText === (fields[inBase64] !== undefined))
+    throw new Error(
+      isText
+        ? `both "${field}" and "${inBase64}" are given`
+        : `neither "${field}" nor "${inBase64}" is there`,
+    );
+  const given = isText ? field : inBase64;
+  const text = fields[given];
+  name ??= given;
+  if (typeof text !== 'string') throw new Error(`"${name}" is ${whyNoText(text, given)}`);
+  // Half of a surrogate pair cannot be written as UTF-8, and would silently become another character.
+  if (!text.isWellFormed()) throw new Error(`"${name}" is not valid text; base64 takes any bytes`);
+  if (isText && encoding === 'text') return Buffer.from(text);
+  try {
+    return parseBytes(text, isText ? encoding : 'base64');
+  } catch (error) {
+    throw new Error(`"${name}": ${reasonOf(error)}`, { cause: error });
+  }
+}
+
+function whyNoText(value: unknown, field: string): string {
+  if (value === null) return 'null, not text: leave it out';
+  const type = Array.isArray(value)
+    ? 'a list'
+    : typeof value === 'object'
+      ? 'an object'
+      : `a ${typeof value}`;
+  return `${type}, not text: put it in quotes${field === 'value' ? '; --format json stores it as it is written' : ''}`;
+}
+
+/** A value in a file of settings. */
+export interface Setting {
+  readonly line: number;
+  /** The names that lead to it, and the places in lists. */
+  readonly path: Path;
+  /** As it was written, without quotes and escapes. Null for null, and for a list or table with nothing in it. */
+  readonly text: string | null;
+}
+
+export type Path = readonly (string | number)[];
+
+/** Makes a key of the path of each setting. The first folder and the first list are told. */
+export function entriesOf(settings: Iterable<Setting | LineNote>, encoding: Encoding): LoadItem[] {
+  const items: LoadItem[] = [];
+  const told = new Set<string>();
+  let line = 1;
+  for (const setting of settings) {
+    // An alias of YAML has the line of its anchor. Lines must not go back, or --from-line would skip entries.
+    line = Math.max(line, setting.line);
+    if ('note' in setting) {
+      items.push(setting);
+      continue;
+    }
+    const { path, text: value } = setting;
+    const key = path.join('/');
+    if (value === null) {
+      if (key !== '') items.push({ line, note: `left out ${key}: it is null or empty` });
+      continue;
+    }
+    const isInList = path.some((name) => typeof name === 'number');
+    const rule = isInList ? 'items of lists are numbered' : 'paths are folders';
+    if ((isInList || path.length > 1) && !told.has(rule)) {
+      told.add(rule);
+      items.push({ line, note: `${rule}: ${path.join(' > ')} became the key ${key}` });
+    }
+    items.push(readEntry({ key, value }, line, encoding, key));
+  }
+  return items;
+}
+
+export function lineEndsIn(text: string): number {
+  return text.match(/\r\n?|\n/g)?.length ?? 0;
+}
+
+/** The problem of a text between typographic quotes, else empty. */
+export function typographicQuotes(text: string): string {
+  return /^[\u2018-\u201f].*[\u2018-\u201f]$/s.test(text)
+    ? `${text} has typographic quotes: write " instead`
+    : '';
+}
+
+/** etcdctl prints no values with --keys-only. That must not empty the keys here. */
+export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
 
 /**
  * True for a place in the queue of a lock or an election (packages/client/src/ownership.ts). Without its

@@ -4,8 +4,7 @@
  * values at any #, and skip lines that they do not understand. Pure.
  */
 import type { Encoding } from '../io/bytes.js';
-import type { LoadItem } from './entry.js';
-import { bytesOf, lineEndsIn, typographicQuotes } from './fields.js';
+import { lineEndsIn, type LoadItem, readEntry, typographicQuotes } from './entry.js';
 
 /**
  * Groups: the name; then the value between ', between ", between `, or plain. A quoted value may have several
@@ -46,11 +45,7 @@ function itemOf(
 ): LoadItem {
   const text = single ?? double?.replace(ESCAPE, unescaped) ?? back ?? plain?.trim() ?? '';
   const problem = plain === undefined ? '' : typographicQuotes(text);
-  if (problem !== '') return { line, problem };
-  const key = bytesOf(name, name, encoding);
-  if (typeof key === 'string') return { line, problem: key };
-  const value = bytesOf(text, name, encoding);
-  return typeof value === 'string' ? { line, problem: value } : { line, key, value, isLeased: false };
+  return problem === '' ? readEntry({ key: name, value: text }, line, encoding, name) : { line, problem };
 }
 
 function unescaped(_: string, c: string): string {

@@ -108,8 +108,12 @@ export class EtcdGateway {
     try {
       return await this.post(path, body);
     } catch (error) {
-      // A token ends after some minutes, or when etcd's leader starts anew.
-      if (!(error instanceof CliError) || !/invalid auth token|old revision/.test(error.message)) throw error;
+      // A token ends after some minutes, when etcd's leader starts anew, or when its users or roles change.
+      if (
+        !(error instanceof CliError) ||
+        !/invalid auth token|revision of auth store is old/.test(error.message)
+      )
+        throw error;
       await this.authenticate();
       return this.post(path, body);
     }

@@ -1,7 +1,7 @@
 /** Stores the entries of a file, and counts what became of them. */
 import type { KvdClient } from '@kvd/client';
 import { refused } from '../errors.js';
-import { printable } from '../io/bytes.js';
+import { escaped, printable } from '../io/bytes.js';
 import { isPlaceInQueue, type LoadEntry, type LoadItem } from './entry.js';
 import { PutWindow } from './put-window.js';
 
@@ -13,6 +13,8 @@ const KEYS_SHOWN_MAX = 3;
 export interface StoreOptions {
   /** The lease for entries that had one. Without it they are left out. */
   readonly lease?: number | undefined;
+  /** The folder that all keys go below, with its slash. */
+  readonly under?: Uint8Array | undefined;
   readonly stop?: AbortSignal | undefined;
   /** The reason for the history. */
   readonly note?: { readonly reason?: string };
@@ -64,7 +66,7 @@ export async function storeEntries(
   client: KvdClient,
   items: AsyncIterable<LoadItem>,
   tally: LoadTally,
-  { lease, stop, note }: StoreOptions = {},
+  { lease, under, stop, note }: StoreOptions = {},
 ): Promise<Stopped | null> {
   const puts = new PutWindow(client);
   let bad: Stopped | null = null;
@@ -76,12 +78,13 @@ export async function storeEntries(
         break;
       }
       if ('note' in item) {
-        tally.notes.add(`line ${item.line}: ${item.note}`);
+        tally.notes.add(`line ${item.line}: ${escaped(item.note)}`);
         continue;
       }
       if (isLeftOut(item, tally, lease)) continue;
-      tally.remember(item);
-      await puts.put(item, item.isLeased && lease !== undefined ? { ...note, lease } : { ...note });
+      const entry = under === undefined ? item : { ...item, key: Buffer.concat([under, item.key]) };
+      tally.remember(entry);
+      await puts.put(entry, item.isLeased && lease !== undefined ? { ...note, lease } : { ...note });
       if (puts.failure !== null) break;
     }
   } finally {

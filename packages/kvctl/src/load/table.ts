@@ -6,8 +6,7 @@
 import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
 import type { Encoding } from '../io/bytes.js';
-import type { LoadItem } from './entry.js';
-import { lineEndsIn, readEntry, typographicQuotes } from './fields.js';
+import { lineEndsIn, type LoadItem, readEntry, typographicQuotes } from './entry.js';
 
 /** The header must be in the first lines. */
 const HEADER_LINES_MAX = 50;

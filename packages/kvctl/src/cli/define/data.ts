@@ -63,7 +63,7 @@ export const DATA: Rows = {
       keys: many('the key, or several'),
       revision: number('read the key as it was at this revision'),
       at: at('read the key as it was at this time, such as 2026-01-31T12:00:00Z'),
-      raw: flag('print the bytes of the value alone, without a line end after text'),
+      raw: flag('print the bytes of the value alone: no line end after text, no escapes on a terminal'),
     },
     more: 'Exits with 1 when there is no such key, or one of several is missing.',
     run: late(keys, 'get'),

@@ -9,7 +9,7 @@ import { command, late, type Rows } from '../table.js';
 import { AUTO, CHANGES_KEYS, READS_KEYS } from './globals.js';
 
 /** The options for loading a file, and those for --from. */
-const OF_FILE = ['format', 'lease', 'fromLine'] as const;
+const OF_FILE = ['format', 'under', 'lease', 'fromLine'] as const;
 const OF_FROM = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
 const LINES_MAX = 2 ** 31 - 1;
 
@@ -20,7 +20,7 @@ async function load(context: Context, { file, from, ...args }: Args): Promise<Ex
   if ((file === undefined) === (from === undefined))
     throw usage('load takes a file (- is stdin), or the address of an etcd with --from');
   const isSet = (name: (typeof OF_FILE | typeof OF_FROM)[number]): boolean =>
-    args[name] !== undefined && args[name] !== 'auto' && args[name] !== false;
+    args[name] !== undefined && (name !== 'format' || args[name] !== 'auto') && args[name] !== false;
   const idle = (file === undefined ? OF_FILE : OF_FROM).find(isSet);
   if (idle !== undefined)
     throw usage(
@@ -38,6 +38,7 @@ export const LOAD: Rows = {
     has: {
       file: maybe('the file; - reads stdin'),
       format: oneOf(LOAD_FORMATS, `read the file as ${LOAD_FORMATS.join(', ')} [auto: found out]`, AUTO),
+      under: maybe('put all keys below this folder'),
       lease: lease('attach this lease to keys that had a lease [such keys are left out]'),
       'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),
       from: maybe('move the keys and leases of the etcd at this address, http://HOST:2379'),

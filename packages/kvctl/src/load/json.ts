@@ -1,0 +1,160 @@
+/**
+ * Reads entries from JSON: lines as `kvctl dump` prints them, lists of entries, what etcdctl and consul print, and
+ * settings of any depth. Several documents may follow each other. What is not a string is stored as it is written,
+ * so no digit of a number is lost.
+ */
+import { JsonError, type JsonNode, JsonReader, parseJson, TextError, whyNoUtf8 } from '@kvd/protocol';
+import { isUtf8 } from 'node:buffer';
+import type { Encoding } from '../io/bytes.js';
+import { readLines } from '../io/input.js';
+import {
+  entriesOf,
+  type Fields,
+  isBad,
+  KEYS_ONLY,
+  type LoadItem,
+  type Path,
+  readEntry,
+  type Setting,
+} from './entry.js';
+import type { LoadFormat } from './formats.js';
+
+/** Fits the longest key and value with every byte escaped as \u00XX. */
+export const LINE_BYTES_MAX = 8 * 1024 * 1024;
+
+/** Holds one line at a time, so a file may have any size. */
+export async function* readJsonLines(
+  input: AsyncIterable<Buffer>,
+  encoding: Encoding,
+  fromLine: number,
+): AsyncGenerator<LoadItem> {
+  for await (const { line, bytes } of readLines(input, LINE_BYTES_MAX)) {
+    const text = bytes.toString('utf8').trim();
+    if (line < fromLine || text === '') continue;
+    try {
+      yield isUtf8(bytes)
+        ? entryOf(parseJson(text), line, encoding)
+        : { line, problem: `${whyNoUtf8(bytes)}; keyBase64 and valueBase64 take any bytes` };
+    } catch (error) {
+      yield { line, problem: notJson(error).why };
+    }
+  }
+}
+
+/** True for a line as dump writes it. */
+export function isEntryLine(text: string): boolean {
+  try {
+    const fields = JSON.parse(text) as Fields;
+    return (
+      ('key' in fields || 'keyBase64' in fields) &&
+      ('value' in fields || 'valueBase64' in fields) &&
+      writerOf(fields) === 'json'
+    );
+  } catch {
+    return false;
+  }
+}
+
+/** Tells the program that wrote an entry from fields that only it writes. */
+function writerOf(fields: Fields): LoadFormat {
+  const has = (...names: string[]): boolean => names.every((name) => name in fields);
+  if (has('key', 'create_revision', 'mod_revision')) return 'etcd';
+  return has('key', 'flags') || has('Key', 'Flags') ? 'consul' : 'json';
+}
+
+/** @param format auto, json, etcd or consul @throws TextError when the text is not JSON */
+export function readJson(text: string, format: LoadFormat, encoding: Encoding): LoadItem[] {
+  const reader = new JsonReader(text);
+  const items: LoadItem[] = [];
+  const settings: Setting[] = [];
+  /** Of each entry of etcd. etcdctl leaves out empty ones. */
+  const etcdValues: unknown[] = [];
+
+  const written = ({ start, end }: JsonNode): string => text.slice(start, end);
+  const textOf = (node: JsonNode): string | null =>
+    node.type === 'string' ? node.text : written(node) === 'null' ? null : written(node);
+
+  function addEntry(node: JsonNode, writer = format): void {
+    const line = reader.lineAt(node.start);
+    const fields = JSON.parse(written(node)) as Fields;
+    if (node.type !== 'object') return void items.push(entryOf(fields, line, encoding));
+    const { key = fields['Key'], value, lease } = fields;
+    switch (writer === 'auto' ? writerOf(fields) : writer) {
+      case 'etcd':
+        etcdValues.push(value);
+        items.push(readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text'));
+        break;
+      case 'consul':
+        items.push(readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text'));
+        break;
+      default: {
+        const given = find(node, /^value$/);
+        items.push(readEntry({ ...fields, value: given && textOf(given) }, line, encoding));
+      }
+    }
+  }
+
+  function addSettings(node: JsonNode, path: Path, start = node.start): void {
+    if (node.type === 'object' && node.members.length > 0)
+      for (const member of node.members) addSettings(member.value, [...path, member.name], member.start);
+    else if (node.type === 'array' && node.items.length > 0)
+      for (const [index, item] of node.items.entries()) addSettings(item, [...path, index]);
+    else
+      settings.push({
+        line: reader.lineAt(start),
+        path,
+        text: 'text' in node || node.type === 'plain' ? textOf(node) : null,
+      });
+  }
+
+  /** An entry without its value is a mistake, unless --format json says that it may be a setting called "key". */
+  const isEntry = (node: JsonNode): boolean =>
+    find(node, /^key(Base64)?$/i) !== undefined &&
+    (format !== 'json' || find(node, /^value(Base64)?$/i) !== undefined);
+
+  try {
+    for (let node = reader.next(); node !== null; node = reader.next()) {
+      const kvs = find(node, /^kvs$/);
+      // Without "kvs" etcd found no keys.
+      if (format !== 'json' && find(find(node, /^header$/), kvs ? /^/ : /^(cluster_id|revision)$/)) {
+        if (kvs?.type === 'array') for (const item of kvs.items) addEntry(item, 'etcd');
+      } else if (node.type === 'array' && (format !== 'json' || node.items.some(isEntry))) {
+        for (const item of node.items) addEntry(item);
+      } else if (isEntry(node) || node.type === 'string' || node.type === 'plain') addEntry(node);
+      else addSettings(node, []);
+    }
+  } catch (error) {
+    throw notJson(error);
+  }
+  if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
+    throw new TextError(KEYS_ONLY);
+  const bad = items.find(isBad);
+  if (
+    format === 'auto' &&
+    bad !== undefined &&
+    items.every(isBad) &&
+    !readJson(text, 'json', encoding).some(isBad)
+  )
+    throw new TextError(
+      `${bad.problem}; --format json reads it as settings, whose paths become keys`,
+      bad.line,
+    );
+  return [...items, ...entriesOf(settings, encoding)].sort((a, b) => a.line - b.line);
+}
+
+function find(node: JsonNode | undefined, name: RegExp): JsonNode | undefined {
+  return node?.type === 'object'
+    ? node.members.findLast((member) => name.test(member.name))?.value
+    : undefined;
+}
+
+function entryOf(fields: unknown, line: number, encoding: Encoding): LoadItem {
+  if (typeof fields === 'object' && fields !== null && !Array.isArray(fields))
+    return readEntry(fields as Fields, line, encoding);
+  return { line, problem: 'not an object with "key" and "value"' };
+}
+
+function notJson(error: unknown): TextError {
+  if (!(error instanceof JsonError)) throw error;
+  return new TextError(`not JSON: column ${error.column}: ${error.why}`, error.line);
+}
