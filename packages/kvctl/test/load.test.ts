@@ -307,6 +307,7 @@ t.test('load says what became what', async (t) => {
     ['own/no=yes', 'own/007=null', 'text=a\nb\n', 'l/0=1.0'],
     'aliases are not skipped',
   );
+  t.same(await entries('a:\nb: ""\n---\n'), ['a=', 'b=']);
   const toml = 'a.b = 0xFF\n[[s]]\nn = "x\\ty"\n[[s]]\nn = { m = [1_000] }';
   t.same(await entries(toml, { format: 'toml' }), ['a/b=0xFF', 's/0/n=x\ty', 's/1/n/m/0=1_000']);
   t.same(await read('[remote "a"]\nc = #fff\nu = h://x;y#z ; why\nq = "a ; b"\nbare\nl =\n  a>=1\n  b'), [

@@ -194,7 +194,8 @@ async function readAnyFormat(source: Source, file: string): Promise<LoadItem[]> 
     const [{ line, problem } = { line: 1, problem: UNKNOWN }] = readings
       .flatMap(({ items }) => items.filter(isBad))
       .sort((a, b) => b.line - a.line);
-    throw new TextError(`${problem}${await adviceFor(source)}`, line);
+    // Broken YAML often passes as INI, and would lose its folders.
+    throw new TextError(`${problem}${likely.includes('yaml') ? '' : await adviceFor(source)}`, line);
   }
   const other = others.find(({ items }) => !isDeepStrictEqual(pairsOf(items), pairsOf(first.items)));
   if (other !== undefined)

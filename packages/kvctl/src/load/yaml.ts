@@ -4,7 +4,7 @@ import { LineCounter, parseAllDocuments, type Scalar, visit } from 'yaml';
 import { reasonOf } from '../errors.js';
 import type { LineNote, Path, Setting } from './entry.js';
 
-const NULL = /^(~|null|Null|NULL|)$/;
+const NULL = /^(~|null|Null|NULL)$/;
 /** Aliases may lead in a circle, or make millions of settings of a few lines. */
 const DEPTH_MAX = 100;
 const ALIASES_MAX = 10_000;
@@ -55,8 +55,8 @@ export function* readYaml(text: string): Generator<Setting | LineNote> {
 function* settingsOf(tree: Tree, path: Path): Generator<Setting> {
   if (path.length > DEPTH_MAX) throw new Error(`more than ${DEPTH_MAX} levels`);
   if (tree !== null && 'text' in tree) {
-    if (path.length === 0 && tree.text !== null) throw new Error('a value without a name');
-    yield { ...tree, path };
+    if (path.length > 0) yield { ...tree, path };
+    else if (tree.text) throw new Error('a value without a name');
     return;
   }
   const children = [...(tree?.entries() ?? [])];
