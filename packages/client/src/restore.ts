@@ -12,9 +12,11 @@ import {
 } from '@kvd/protocol';
 import { type Bytes, toKeys, utf8 } from './bytes.js';
 import { bad, checkFlag, checkRevision, sharedOf } from './checks.js';
-import type { KvdClient } from './client.js';
 import { Entry } from './entry.js';
+import type { Leases } from './lease.js';
 import type { MutationOptions } from './options.js';
+import type { Reads } from './reads.js';
+import type { Transact } from './txn.js';
 
 /** Give `key` or `prefix`, and `revision` or `at`. The time-out is for each step. */
 export interface RestoreOptions extends MutationOptions {
@@ -59,7 +61,10 @@ export interface RestoreWays {
 
 /** @internal As kv.restore(). */
 export async function restoreWith(
-  kv: KvdClient,
+  kv: Pick<Reads, 'scan' | 'history' | 'revision' | 'revisionAt'> & {
+    readonly lease: Leases;
+    readonly transact: Transact;
+  },
   options: RestoreOptions,
   { past, isForeign = false, onPart }: RestoreWays = {},
 ): Promise<RestoreResult> {

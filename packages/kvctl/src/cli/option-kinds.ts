@@ -2,7 +2,14 @@
 import { parseLease } from '@kvd/protocol';
 import type { Options } from 'yargs';
 import { usage } from '../errors.js';
-import type { Kind } from './table.js';
+
+/** How an option or an operand is read and described. The command gets a `T`. `name` is as it is typed: --limit */
+export interface Kind<T> {
+  readonly yargs: (name: string) => Options;
+  /** True when every value counts. Otherwise the last one does. */
+  readonly isList?: true;
+  readonly type?: T;
+}
 
 const kind = <T>(options: Options): Kind<T> => ({ yargs: () => options });
 

@@ -2,18 +2,14 @@
  * The table of commands: each has one row, and help, parsing, completion and the use of global options follow from it.
  * The rows are in define/.
  */
-import type { Argv, Options } from 'yargs';
+import type { Argv } from 'yargs';
 import type { Context, GlobalArgs } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import type { GlobalOption } from './define/globals.js';
+import type { Kind } from './option-kinds.js';
 
-/** How an option or an operand is read and described. The command gets a `T`. `name` is as it is typed: --limit */
-export interface Kind<T> {
-  readonly yargs: (name: string) => Options;
-  /** True when every value counts. Otherwise the last one does. */
-  readonly isList?: true;
-  readonly type?: T;
-}
+export type { Kind };
+
 type Kinds = Readonly<Record<string, Kind<unknown>>>;
 
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
