@@ -136,6 +136,13 @@ for (const name of Object.keys(deterministic)) {
   });
 }
 
+test('the Sender uses no clock, timer, randomness or promise', (t) => {
+  const files = sourceFiles('protocol').filter((file) => file.includes('/sender/'));
+  t.ok(files.length > 0);
+  t.strictSame(files.flatMap(impuritiesOf), []);
+  t.end();
+});
+
 test('a launcher starts the bundle, unless the modules are newer or another module was loaded first', (t) => {
   const dir = t.testdir({
     bin: {

@@ -1,14 +1,14 @@
 /** Checks the arguments of calls and fills in defaults. */
 import {
+  CLIENT_NAME_BYTES_MAX,
   type Consistency,
   KvdError,
-  CLIENT_NAME_BYTES_MAX,
+  type Note,
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
 } from '@kvd/protocol';
 import { type TlsDialler, tlsDialler } from '@kvd/socket';
-import type { Note } from './dispatch/operation.js';
 import type { ConnectOptions, MutationOptions } from './options.js';
 
 const DEFAULT_TIMEOUT_MS = 5_000;

@@ -69,7 +69,7 @@ t.test('progress messages and answers to pings are signs of life', async (t) => 
   t.ok(alive(24_999));
   t.equal(sent.length, 0);
   t.ok(alive(25_000));
-  t.equal(link.take(99, 25_100), undefined);
+  link.hear(25_100);
   t.ok(alive(26_500));
   t.notOk(link.isSilent(26_500));
   link.unwatch(1);

@@ -1,8 +1,7 @@
 /** The parts of the client that decide without a socket: which address is next, ranges of keys, queues. */
-import { KvdError, prefixEnd, type Welcome } from '@kvd/protocol';
+import { Fifo, KvdError, prefixEnd, type Welcome } from '@kvd/protocol';
 import t from 'tap';
 import { isEmptyRange, toRange } from '../src/bytes.js';
-import { Fifo } from '../src/dispatch/fifo.js';
 import { Roster } from '../src/connection/roster.js';
 
 const none = () => false;

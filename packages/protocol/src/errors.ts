@@ -104,6 +104,12 @@ export class KvdError extends Error {
   }
 }
 
+/** Sets the error's cause. */
+export function withCause(error: KvdError, cause: unknown): KvdError {
+  error.cause = cause;
+  return error;
+}
+
 /** The state keeps these errors for a command, so they hold for all its attempts. */
 const OF_EVERY_ATTEMPT: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDEMPOTENCY_CONFLICT']);
 

@@ -85,6 +85,11 @@ export { requestBytesHint, requestCodec } from './requests/request-codec.js';
 export type * from './requests/requests.js';
 export { responseBytesHint, responseCodec } from './requests/response-codec.js';
 
+export * from './sender/fifo.js';
+export * from './sender/operation.js';
+export * from './sender/sender.js';
+export * from './sender/session.js';
+
 export * from './msgpack/codec.js';
 export { identifier } from './msgpack/identifier-codec.js';
 export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';

@@ -3,5 +3,5 @@ export { type TlsDialler, tlsDialler, type TlsOptions } from './client-tls.js';
 export { LivenessCheck, type CheckedConnection, type LivenessLimits } from './liveness.js';
 export { DialDeadline } from './dialling.js';
 export { FrameCoalescer } from './frame-coalescer.js';
-export { steadyMs } from './steady-clock.js';
+export { exactSteadyMs, steadyMs } from './steady-clock.js';
 export * from './ws-conventions.js';

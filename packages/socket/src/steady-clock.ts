@@ -45,6 +45,11 @@ export class SteadyClock {
   }
 
   now(): number {
+    return Math.floor(this.exact());
+  }
+
+  /** With fractions of a ms. */
+  exact(): number {
     const nowMs = this.sources.monotonicMs();
     const wallAheadMs = this.sources.wallMs() - nowMs;
     if (nowMs - this.lookedMs >= LOOK_EVERY_MS || Math.abs(wallAheadMs - this.wallAheadMs) > WALL_DRIFT_MS) {
@@ -52,7 +57,7 @@ export class SteadyClock {
       this.wallAheadMs = wallAheadMs;
       this.look();
     }
-    return Math.floor(nowMs + this.sleptMs);
+    return nowMs + this.sleptMs;
   }
 
   private look(): void {
@@ -76,4 +81,8 @@ const clock = new SteadyClock();
 
 export function steadyMs(): number {
   return clock.now();
+}
+
+export function exactSteadyMs(): number {
+  return clock.exact();
 }

@@ -3,9 +3,16 @@
  * replaces a link whose replica is gone, silent or of no use.
  *
  * There is at most one link per address. A link that was replaced stays open until its last answer has
- * arrived. Time passes only through tick(). What becomes of operations is decided in dispatcher.ts.
+ * arrived. Time passes only through tick(). What becomes of operations is decided by the Sender.
  */
-import { KvdError, type Response, type WatchMessage, type Welcome } from '@kvd/protocol';
+import {
+  type ErrorCode,
+  KvdError,
+  type Response,
+  type SenderHost,
+  type WatchMessage,
+  type Welcome,
+} from '@kvd/protocol';
 import { Link, type OpenSocket } from './link.js';
 import { refuseOtherCluster } from './other-endpoints.js';
 import { Roster } from './roster.js';
@@ -47,7 +54,7 @@ const AVOID_MS = 1_000;
 /** Ticks that are further apart mean that this process was held up. */
 export const HELD_UP_MS = 250;
 
-export class Connector {
+export class Connector implements SenderHost<Link> {
   /** The link in use. */
   current: Link | null = null;
   clusterId = '';
@@ -106,28 +113,32 @@ export class Connector {
   }
 
   /**
-   * `link` answered that it cannot help. Changes to another replica: at once if the fault is certainly its
-   * own, else if it has refused for a while.
+   * `link` has refused a request. Closes it if the program's token is no longer the one that it has shown, and returns
+   * whether it did.
    */
-  refused(link: Link, ownFault: boolean): void {
-    const nowMs = this.now();
-    if (link !== this.current || (!ownFault && nowMs - link.usefulMs < REFUSING_MS)) return;
-    this.roster.avoid(link.address, nowMs, AVOID_MS);
-    this.rotate(nowMs);
+  refused(link: Link, code: ErrorCode): boolean {
+    if (!this.leave(link, code)) this.useful(link, this.now());
+    if (code !== 'KVD_UNAUTHENTICATED') return false;
+    const token = this.presentToken();
+    if (token === link.token || token instanceof KvdError) return false;
+    this.drop(link, new KvdError(code, 'its token is out of date'), false);
+    return true;
   }
 
   /**
-   * Closes `link` if the program's token is no longer the one that the link has shown. Returns whether it did.
+   * Returns whether `code` says that the replica cannot help at the moment. If so, changes to another one: at once if
+   * the fault is certainly its own, else if it has refused for a while.
    */
-  renew(link: Link): boolean {
-    const token = this.presentToken();
-    if (token === link.token || token instanceof KvdError) return false;
-    this.drop(link, new KvdError('KVD_UNAUTHENTICATED', 'its token is out of date'), false);
+  leave(link: Link, code: ErrorCode): boolean {
+    const ownFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
+    if (!ownFault && code !== 'KVD_UNAVAILABLE') return false;
+    const nowMs = this.now();
+    if (link === this.current && (ownFault || nowMs - link.usefulMs >= REFUSING_MS)) this.rotate(link, nowMs);
     return true;
   }
 
   /** `link` gave a useful answer. */
-  useful(link: Link, nowMs = this.now()): void {
+  useful(link: Link, nowMs: number): void {
     link.usefulMs = nowMs;
     this.rotations = 0;
   }
@@ -146,10 +157,6 @@ export class Connector {
     return [...this.links.values()].some(
       (link) => link.isLookingUp && errors.get(link.address) === undefined,
     );
-  }
-
-  forEachLink(visit: (link: Link) => void): void {
-    for (const link of this.links.values()) visit(link);
   }
 
   /** Resolves when no socket is left. */
@@ -186,14 +193,14 @@ export class Connector {
     const patienceMs = USELESS_MS * 2 ** Math.min(this.rotations, USELESS_DOUBLINGS_MAX);
     if (nowMs - link.usefulMs < patienceMs) return;
     link.usefulMs = nowMs;
-    this.roster.avoid(link.address, nowMs, AVOID_MS);
-    this.rotate(nowMs);
+    this.rotate(link, nowMs);
   }
 
   /** Changes to another replica if there is one, over a link that is already open if possible. */
-  private rotate(nowMs: number): void {
+  private rotate(from: Link, nowMs: number): void {
+    this.roster.avoid(from.address, nowMs, AVOID_MS);
     for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
-    const address = this.roster.pick(nowMs, (a) => a === this.current?.address);
+    const address = this.roster.pick(nowMs, (a) => a === from.address);
     if (address === null) return;
     this.rotations++;
     const link = this.links.get(address);

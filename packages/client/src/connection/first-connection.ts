@@ -1,6 +1,5 @@
 /** Waits until a new client is connected, or certainly cannot be. */
-import { type ErrorCode, KvdError } from '@kvd/protocol';
-import { withCause } from '../dispatch/operation.js';
+import { type ErrorCode, KvdError, withCause } from '@kvd/protocol';
 import { type Connector, HELD_UP_MS } from './connector.js';
 
 const LOOK_EVERY_MS = 5;

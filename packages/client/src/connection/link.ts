@@ -2,9 +2,8 @@
  * One connection to one replica: which requests on it are unanswered, and whether the replica is alive.
  * connector.ts opens links and chooses the one in use.
  */
-import type { WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
+import type { Line, Operation, WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
 import { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from '@kvd/socket';
-import type { Operation } from '../dispatch/operation.js';
 
 /** Opens a connection to a replica. Tests give one of their own. */
 export type OpenSocket = (
@@ -38,7 +37,7 @@ const WATCH_SILENT_MS = 15_000;
  */
 const PING_KEY = new Uint8Array([0]);
 
-export class Link {
+export class Link implements Line {
   readonly outstanding = new Map<number, Operation>();
   readonly watches = new Map<number, WatchTarget>();
   welcome: Welcome | null = null;
@@ -75,12 +74,10 @@ export class Link {
   }
 
   send(operation: Operation, nowMs: number): void {
-    if (this.outstanding.size === 0) {
+    if (this.outstanding.size === 1) {
       this.heardMs = nowMs;
       this.usefulMs = nowMs;
     }
-    this.outstanding.set(operation.requestId, operation);
-    operation.outstanding++;
     this.socket?.send(operation.requestId, operation.request(nowMs));
   }
 
@@ -117,24 +114,6 @@ export class Link {
   /** Has the replica been silent for so long that it should be sent a ping? */
   isSilent(nowMs: number): boolean {
     return this.askedMs !== null || nowMs - this.heardMs >= this.silenceMs;
-  }
-
-  /**
-   * The operation that an answer is for, which is no longer outstanding here; undefined when nobody waits for
-   * it.
-   */
-  take(requestId: number, nowMs: number): Operation | undefined {
-    this.hear(nowMs);
-    const operation = this.outstanding.get(requestId);
-    if (operation === undefined) return undefined;
-    this.outstanding.delete(requestId);
-    operation.outstanding--;
-    return operation;
-  }
-
-  /** Called when the operation has ended without an answer on this link. */
-  forget(operation: Operation): void {
-    if (this.outstanding.delete(operation.requestId)) operation.outstanding--;
   }
 
   /** Sends a ping when one is due. Returns false when the replica did not answer one in time. */

@@ -12,12 +12,14 @@ import {
   KvdError,
   levelOfCommand,
   NO_ORIGIN,
+  Operation,
   type Origin,
   type Response,
+  type Task,
+  withCause,
 } from '@kvd/protocol';
 import { utf8 } from '../bytes.js';
 import type { Dispatcher } from './dispatcher.js';
-import { Operation, type Task, withCause } from './operation.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { bad, checkConsistency, checkSignal, checkTimeout, noteOf, type Settings } from '../checks.js';
 
@@ -193,8 +195,4 @@ export function refuseOlder(error: unknown): never {
   throw withCause(new KvdError('KVD_LEVEL_TOO_LOW', message), error);
 }
 
-/** The error for a response of a type that the request cannot have. */
-export function unexpected(response: Response, outcome: 'unknown' | 'not-done'): KvdError {
-  const type = response.type === 'result' ? response.result.type : response.type;
-  return new KvdError('KVD_INTERNAL', `the replica sent an answer of type '${type}'`, outcome);
-}
+export { unexpected } from '@kvd/protocol';

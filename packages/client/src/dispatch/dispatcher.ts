@@ -1,40 +1,27 @@
 /**
- * Leads every operation from its call to its answer. Queues operations above the bounds, numbers mutations in
- * the session, sends operations, sends again those that were lost or refused for the moment, and ends those
- * whose time is over. One timer serves them all; watches (watch-manager.ts) share it and the links.
- *
- * An operation that may have been done never ends with 'not-done' (operation.ts).
+ * Runs the Sender of `@kvd/protocol`, which leads every operation to its answer, on real connections and in real time.
+ * One timer serves all operations; watches (watch-manager.ts) share it and the links.
  */
 import {
-  encodeCommand,
-  ERRORS,
   type ErrorCode,
+  KEEP_ALIVE_MS,
   KvdError,
-  type Outcome,
-  type Response,
+  type Operation,
+  Sender,
+  type SenderOptions,
   type SessionId,
+  withCause,
 } from '@kvd/protocol';
+import { exactSteadyMs } from '@kvd/socket';
 import { onAbort } from './abort.js';
-import { Admission, type AdmissionBounds } from './admission.js';
 import { Connector, type ConnectorOptions } from '../connection/connector.js';
 import { firstConnection, type FirstConnectionOptions } from '../connection/first-connection.js';
 import type { Link } from '../connection/link.js';
-import { errorOf, Operation, type Task, withCause } from './operation.js';
-import { KEEP_ALIVE_MS, Session } from './session.js';
 import { WatchManager } from '../watch/watch-manager.js';
 
-export interface DispatcherOptions extends ConnectorOptions, AdmissionBounds {
-  readonly principal: string;
-}
+export type DispatcherOptions = ConnectorOptions & Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'>;
 
 const SWEEP_MS = 25;
-const RETRY_MS_MIN = 20;
-const RETRY_MS_MAX = 1_000;
-/**
- * An operation with less time left is not sent again: the answer would come too late, and the outcome, so far
- * certainly 'not-done', would become unknown.
- */
-const ATTEMPT_MS_MIN = 200;
 /**
  * Time for an attempt to open a session or to keep it alive. It is short because the replica does not repeat
  * the attempt when the leader is lost. A new attempt costs at most a session that nobody uses.
@@ -46,8 +33,7 @@ const GOODBYE_MS = 250;
 export class Dispatcher {
   readonly connector: Connector;
   readonly watches: WatchManager;
-  private readonly session: Session;
-  private readonly admission: Admission;
+  private readonly sender: Sender<Link>;
   /** No deadline and no attempt is due before this time. */
   private nextWakeMs = Number.POSITIVE_INFINITY;
   private sweeper: NodeJS.Timeout | null = null;
@@ -57,15 +43,25 @@ export class Dispatcher {
   private connecting = false;
 
   constructor(
-    private readonly options: DispatcherOptions,
-    readonly now: () => number = () => performance.now(),
+    options: DispatcherOptions,
+    readonly now: () => number = exactSteadyMs,
   ) {
     this.connector = new Connector(
       options,
       {
-        linkReady: (link, overtake) => this.onLinkReady(link, overtake),
-        linkLost: (link) => this.onLinkLost(link),
-        answered: (link, requestId, response) => this.onAnswer(link, requestId, response),
+        linkReady: (link, overtake) => {
+          this.sender.onLineReady(link, overtake, now());
+          this.watches.linkReady(link);
+        },
+        linkLost: (link) => {
+          this.watches.linkLost(link);
+          this.sender.onLineLost(link, now());
+        },
+        answered: (link, requestId, response) => {
+          const nowMs = now();
+          link.hear(nowMs);
+          this.sender.onAnswer(link, requestId, response, nowMs);
+        },
         watchTold: (link, watchId, message) => this.watches.onMessage(link, watchId, message),
         displaced: (error) => this.onDisplaced(error),
       },
@@ -75,21 +71,20 @@ export class Dispatcher {
       {
         currentLink: () => this.connector.current,
         wake: () => this.startSweeper(false),
-        refused: (link, error) => this.leaveLink(link, error.code),
+        refused: (link, error) => this.connector.leave(link, error.code),
       },
       now,
       options.random,
     );
-    this.session = new Session(
-      {
-        control: (task, onAnswer, onError) => this.control(task, CONTROL_TIMEOUT_MS, onAnswer, onError),
-        sessionOpened: () => this.pump(),
-        sessionRefused: (error) => this.onSessionRefused(error),
+    this.sender = new Sender(this.connector, {
+      ...options,
+      controlTimeoutMs: CONTROL_TIMEOUT_MS,
+      wakeAt: (atMs) => {
+        this.nextWakeMs = Math.min(this.nextWakeMs, atMs);
+        this.startSweeper();
       },
-      options.principal,
-    );
-    this.admission = new Admission(options, this.session, this.connector);
-    this.keeper = setInterval(() => this.session.keepAlive(), KEEP_ALIVE_MS / 4).unref();
+    });
+    this.keeper = setInterval(() => this.sender.keepAlive(now()), KEEP_ALIVE_MS / 4).unref();
   }
 
   /**
@@ -100,12 +95,7 @@ export class Dispatcher {
     if (this.over.aborted) throw this.refusal();
     if (signal?.aborted)
       throw withCause(new KvdError('KVD_CLOSED', 'aborted before it was sent'), signal.reason);
-    // Its time began just now. Asking for the time once more would cost something at every call.
-    const nowMs = operation.deadlineMs - operation.timeoutMs;
-    if (this.admission.enter(operation)) this.send(operation, this.connector.current, nowMs);
-    else this.pump();
-    this.wakeAt(operation.deadlineMs);
-    this.startSweeper();
+    this.sender.begin(operation);
     if (signal !== undefined && !operation.settled) this.abortOn(operation, signal);
   }
 
@@ -123,7 +113,7 @@ export class Dispatcher {
 
   /** Called when the cluster has told the outcome of a mutation. */
   resolved(session: SessionId, sequence: number): void {
-    this.session.resolved(session, sequence);
+    if (this.sender.session?.id === session) this.sender.session.resolved(sequence);
   }
 
   /**
@@ -143,17 +133,7 @@ export class Dispatcher {
 
   private async shutDown(): Promise<void> {
     this.endAll('KVD_CLOSED', 'the client was closed');
-    if (this.session.mayBeClosed && this.connector.current !== null) {
-      const task: Task = { type: 'close-session', session: this.session.id };
-      await new Promise<void>((resolve) => {
-        this.control(
-          task,
-          GOODBYE_MS,
-          () => resolve(),
-          () => resolve(),
-        );
-      });
-    }
+    await new Promise<void>((resolve) => this.sender.closeSession(this.now(), GOODBYE_MS, resolve));
     this.stopSweeper();
     await this.connector.close();
     // Operations that just ended may lead to others, which end here with their timers.
@@ -168,11 +148,7 @@ export class Dispatcher {
     clearInterval(this.keeper);
     this.end.abort(new KvdError(code, message, 'not-done'));
     this.watches.close(this.refusal());
-    for (const operation of [...this.admission, ...this.admission.backlog]) {
-      const outcome: Outcome = operation.mayHaveHappened ? 'unknown' : 'not-done';
-      operation.fail(new KvdError(code, message, outcome));
-      this.release(operation);
-    }
+    this.sender.endAll(code, message);
   }
 
   /** A new error for each call, so that it has the call's stack. */
@@ -181,159 +157,13 @@ export class Dispatcher {
     return new KvdError(code, message, 'not-done');
   }
 
-  /** Sends what the client itself needs. The bounds and queues do not apply. */
-  private control(
-    task: Task,
-    timeoutMs: number,
-    onAnswer: (response: Response) => void,
-    onError: (error: KvdError) => void,
-  ): void {
-    const operation = new Operation(task, timeoutMs, this.now() + timeoutMs, onAnswer, onError);
-    if (this.admission.admit(operation)) this.send(operation);
-    this.wakeAt(operation.deadlineMs);
-    this.startSweeper();
-  }
-
   private abortOn(operation: Operation, signal: AbortSignal): void {
     operation.onSettled = onAbort(signal, () => {
       const error = operation.mayHaveHappened
         ? new KvdError('KVD_OUTCOME_UNKNOWN', 'aborted after it was sent')
         : new KvdError('KVD_CLOSED', 'aborted');
-      operation.fail(withCause(error, signal.reason));
-      this.release(operation);
+      this.sender.end(operation, withCause(error, signal.reason));
     });
-  }
-
-  /** Admits waiting operations, unless the client is closed. */
-  private pump(): void {
-    if (!this.over.aborted) this.admission.pump((operation) => this.send(operation));
-  }
-
-  /** Without a link, it is sent once there is one. */
-  private send(operation: Operation, link = this.connector.current, nowMs = this.now()): void {
-    if (link === null) return;
-    operation.retryAtMs = 0;
-    try {
-      link.send(operation, nowMs);
-    } catch (error) {
-      link.forget(operation);
-      const refusal =
-        error instanceof KvdError ? error : new KvdError('KVD_INTERNAL', String(error), 'not-done');
-      operation.fail(operation.verdict(refusal));
-      this.release(operation);
-    }
-  }
-
-  // Answers
-
-  private onAnswer(link: Link, requestId: number, response: Response): void {
-    const nowMs = this.now();
-    const operation = link.take(requestId, nowMs);
-    if (operation === undefined) return;
-    const error = errorOf(response);
-    if (error !== null) {
-      if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.session.overloaded();
-      this.onRefusal(operation, link, error);
-      return;
-    }
-    if (operation.isMutation) this.session.answered();
-    this.connector.useful(link, nowMs);
-    operation.succeed(response);
-    this.release(operation);
-    if (this.admission.backlog.length > 0) this.pump();
-  }
-
-  private onRefusal(operation: Operation, link: Link, error: KvdError): void {
-    if (error.outcome === 'unknown') operation.uncertain = true;
-    if (operation.asked) return;
-    operation.lastError = error;
-    if (operation.task.type === 'open-session') this.session.refusal = error;
-    if (error.code === 'KVD_SESSION_EXPIRED') this.session.expired(sessionOf(operation));
-    if (!this.leaveLink(link, error.code)) this.connector.useful(link);
-    const isOutdated = error.code === 'KVD_UNAUTHENTICATED' && this.connector.renew(link);
-    if (!ERRORS[error.code].retry && !isOutdated) {
-      if (operation.canBeAskedAbout(error)) return this.askAbout(operation, error);
-      this.giveUp(operation, error);
-    } else if (operation.outstanding === 0) this.retryLater(operation, error);
-  }
-
-  /**
-   * Asks the cluster about an operation that was refused but may have been done by an earlier attempt. After the
-   * question it cannot be done any more, so the operation ends with a certain outcome.
-   */
-  private askAbout(operation: Operation, refusal: KvdError): void {
-    const { session, sequence, deadlineMs } = operation;
-    const end = (answer: Response | null): void => {
-      operation.endRefused(refusal, answer);
-      this.release(operation);
-      this.pump();
-    };
-    operation.asked = true;
-    // The operation is not sent again meanwhile.
-    operation.retryAtMs = Number.POSITIVE_INFINITY;
-    const command = encodeCommand({ type: 'outcome', session, sequence });
-    this.control({ type: 'repeatable', command }, deadlineMs - this.now(), end, () => end(null));
-  }
-
-  /**
-   * Changes to another replica if `code` says that this one cannot help at the moment. Returns false if it
-   * does not.
-   */
-  private leaveLink(link: Link, code: ErrorCode): boolean {
-    const ownFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
-    if (!ownFault && code !== 'KVD_UNAVAILABLE') return false;
-    this.connector.refused(link, ownFault);
-    return true;
-  }
-
-  private retryLater(operation: Operation, error: KvdError): void {
-    const nowMs = this.now();
-    const backOffMs = Math.min(RETRY_MS_MAX, RETRY_MS_MIN * 2 ** operation.refusals++);
-    operation.retryAtMs = nowMs + backOffMs * (0.5 + this.options.random() / 2);
-    if (operation.retryAtMs + ATTEMPT_MS_MIN > operation.deadlineMs) {
-      this.giveUp(operation, error);
-      return;
-    }
-    this.wakeAt(operation.retryAtMs);
-  }
-
-  /** Ends the operation after its last answer, `error`. */
-  private giveUp(operation: Operation, error: KvdError): void {
-    operation.fail(operation.verdict(error));
-    this.release(operation);
-    this.pump();
-  }
-
-  /** Removes an operation that has ended from all lists. */
-  private release(operation: Operation): void {
-    if (this.admission.remove(operation) && operation.outstanding > 0)
-      this.connector.forEachLink((link) => link.forget(operation));
-  }
-
-  // Links
-
-  private onLinkReady(link: Link, overtake: boolean): void {
-    for (const operation of this.admission) {
-      const elsewhere = operation.outstanding > 0 && !overtake;
-      if (elsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId)) continue;
-      this.send(operation, link);
-    }
-    this.pump();
-    this.watches.linkReady(link);
-  }
-
-  private onLinkLost(link: Link): void {
-    this.watches.linkLost(link);
-    const lost = [...link.outstanding.values()];
-    link.outstanding.clear();
-    for (const operation of lost) {
-      operation.outstanding--;
-      operation.uncertain = true;
-    }
-    const { current } = this.connector;
-    if (current === null) return;
-    for (const operation of lost)
-      if (!operation.settled && operation.outstanding === 0) this.send(operation, current);
   }
 
   private onDisplaced({ message }: KvdError): void {
@@ -342,15 +172,6 @@ export class Dispatcher {
       `another cluster has taken the place of this client's, which is of no use any more: ${message}`,
     );
     void this.close();
-  }
-
-  // Session
-
-  private onSessionRefused(error: KvdError): void {
-    if (!ERRORS[error.code].retry) {
-      for (const waiting of this.admission.backlog.mutations) waiting.fail(notBegun(error));
-    }
-    this.pump();
   }
 
   // Time
@@ -373,52 +194,14 @@ export class Dispatcher {
     // After the sockets were read: if this process was held up, answers that came in time are waiting there.
     if (nowMs >= this.nextWakeMs) setImmediate(() => this.wake(nowMs));
     this.watches.tick();
-    const wanted = !this.admission.isIdle || this.connecting || this.watches.isWaiting;
+    const wanted = !this.sender.isIdle || this.connecting || this.watches.isWaiting;
     if (wanted || !this.connector.settled) this.connector.tick(wanted);
     else this.stopSweeper();
   }
 
-  /** Ends operations whose time is over, and sends again those that are due. */
   private wake(nowMs: number): void {
     this.nextWakeMs = Number.POSITIVE_INFINITY;
-    const { current } = this.connector;
-    for (const operation of this.admission) {
-      if (operation.deadlineMs <= nowMs) this.expire(operation, '');
-      else if (operation.retryAtMs > 0 && operation.retryAtMs <= nowMs && current !== null)
-        this.send(operation, current);
-      if (!operation.settled) this.wakeAt(operation.nextStepMs);
-    }
-    this.admission.backlog.sift((operation) => {
-      if (operation.deadlineMs <= nowMs) this.expire(operation, this.whyWaiting(operation));
-      if (!operation.settled) this.wakeAt(operation.nextStepMs);
-    });
-    this.pump();
+    const { intruder } = this.connector.roster;
+    this.sender.wake(nowMs, `not connected${intruder === null ? '' : ` (${intruder.message})`}`);
   }
-
-  private whyWaiting({ isMutation }: Operation): string {
-    if (this.connector.current === null) {
-      const { intruder } = this.connector.roster;
-      return `not connected${intruder === null ? '' : ` (${intruder.message})`}`;
-    }
-    return isMutation && this.session.id === 0 ? this.session.whyNone : 'too much was in flight';
-  }
-
-  /** Makes the sweeper look at the operations again at this time. */
-  private wakeAt(atMs: number): void {
-    this.nextWakeMs = Math.min(this.nextWakeMs, atMs);
-  }
-
-  private expire(operation: Operation, whyNeverSent: string): void {
-    operation.fail(operation.timeoutError(whyNeverSent));
-    this.release(operation);
-  }
-}
-
-function notBegun(error: KvdError): KvdError {
-  const code: ErrorCode = error.outcome === 'unknown' ? 'KVD_UNAVAILABLE' : error.code;
-  return withCause(new KvdError(code, `no session could be opened: ${error.message}`, 'not-done'), error);
-}
-
-function sessionOf(operation: Operation): number {
-  return operation.task.type === 'keep-alive' ? operation.task.origin.session : operation.session;
 }

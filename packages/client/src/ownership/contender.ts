@@ -3,11 +3,10 @@
  * contender watches only the key of the one that it waits for, so only the next in line wakes up when that
  * one leaves.
  */
-import { ERRORS, KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';
 import { bad } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
-import { withCause } from '../dispatch/operation.js';
 import type { Entry } from '../entry.js';
 import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';

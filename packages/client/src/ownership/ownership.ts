@@ -5,10 +5,9 @@
  * those of a former owner, whatever that owner believes. The signal that ownership is lost is a courtesy: safety does
  * not depend on it.
  */
-import { type Compare, KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { type Compare, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import type { Belongings } from '../belongings.js';
 import { toBytes } from '../bytes.js';
-import { withCause } from '../dispatch/operation.js';
 import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, WatchOptions } from '../options.js';
 import type { Reads } from '../reads.js';

@@ -2,9 +2,8 @@
  * How long a contender waits for a lock or an office, including all places in the queue that it loses
  * meanwhile.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError, withCause } from '@kvd/protocol';
 import { onAbort } from '../dispatch/abort.js';
-import { withCause } from '../dispatch/operation.js';
 
 /** Pause between losing a place in the queue and taking the next. */
 const PAUSE_MS = 250;

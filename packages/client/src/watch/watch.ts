@@ -2,8 +2,7 @@
  * A watch as programs see it: the events that wait to be read, and how the watch ended. watch-subscription.ts
  * puts events in, and is told when there is room again.
  */
-import { KvdError } from '@kvd/protocol';
-import { Fifo } from '../dispatch/fifo.js';
+import { Fifo, KvdError } from '@kvd/protocol';
 import type { Portion } from './watch-position.js';
 import { WatchEvent } from './watch-event.js';
 import { WatchReader } from './watch-reader.js';

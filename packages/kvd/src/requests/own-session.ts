@@ -3,25 +3,23 @@
  * session may be sent again when its leader is gone (S8), so HTTP clients get an answer even when the leader
  * changes.
  *
- * A number is never used twice, never moves to another session, and counts as unanswered until its request
- * has ended. Nobody can ask about these numbers later: when this process ends, the outcome of unanswered
- * changes is unknown, as it is without a session.
+ * It is numbered as the mutations of clients are (session.ts), but it is the replica that sends it again. Nobody can ask
+ * about these numbers later, so a number counts as answered when its request has ended.
  */
 import {
   encodeCommand,
+  errorOf,
   NO_ORIGIN,
   type Origin,
   type Request,
   type Response,
+  Session,
   SESSION_IN_FLIGHT_MAX,
-  SESSION_TTL_MS,
 } from '@kvd/protocol';
 import { steadyMs } from '@kvd/socket';
 import type { Socket } from 'node:net';
 import { whenGone } from './when-gone.js';
 
-/** A session that was idle for longer has expired, or is about to. */
-const STALE_MS = SESSION_TTL_MS / 2;
 /**
  * The replicas keep all results from the lowest unanswered number on. A slow request must not use up the room
  * of the others.
@@ -33,22 +31,12 @@ const NUMBERS_MAX = SESSION_IN_FLIGHT_MAX / 2;
  */
 const OPEN_MS = 60_000;
 
-/** A session and its numbers. */
-interface Numbering {
-  readonly session: number;
-  last: number;
-  /** The unanswered numbers, ascending. */
-  readonly unanswered: Set<number>;
-  /** When the last request began that reached the cluster. Only such requests keep the session alive. */
-  usedMs: number;
-}
-
 type SendRequest = (request: Request, client?: Socket) => Promise<Response>;
 
 export class OwnSession {
   readonly #request: SendRequest;
   readonly #now: () => number;
-  #numbering: Numbering | null = null;
+  #session: Session | null = null;
   #opening: Promise<Response> | null = null;
 
   constructor(request: SendRequest, now: () => number = steadyMs) {
@@ -57,7 +45,7 @@ export class OwnSession {
   }
 
   get isOpen(): boolean {
-    return this.#numbering !== null;
+    return this.#session !== null;
   }
 
   /**
@@ -70,31 +58,28 @@ export class OwnSession {
     client?: Socket,
   ): Promise<Response> {
     const beganMs = this.#now();
-    if (this.#numbering === null || isSpent(this.#numbering, beganMs)) {
-      this.#numbering = null;
+    if (this.#session?.isStale(beganMs) !== false || this.#session.kept > NUMBERS_MAX) {
+      this.#session = null;
       const refusal = await this.#open(timeoutMs, client);
       if (refusal !== null) return refusal;
     }
     const nowMs = this.#now();
     const leftMs = Math.max(1, Math.ceil(timeoutMs - Math.max(0, nowMs - beganMs)));
-    const numbering = this.#numbering;
+    const session = this.#session;
     // The cluster has no room for another session. The command is sent without a number, and not again.
-    if (numbering === null) return this.#send(leftMs, encode(NO_ORIGIN), client);
-    const { session, unanswered } = numbering;
-    const sequence = numbering.last + 1;
-    const [lowestUnanswered = sequence] = unanswered;
+    if (session === null) return this.#send(leftMs, encode(NO_ORIGIN), client);
     // A command that is too large throws here, before it gets a number.
-    const command = encode({ session, sequence, lowestUnanswered });
-    numbering.last = sequence;
-    unanswered.add(sequence);
+    const command = encode(session.tell());
+    const place = session.number();
     const response = await this.#send(leftMs, command, client);
-    unanswered.delete(sequence);
-    if (!isExpired(response)) {
-      if (response.type === 'result') numbering.usedMs = nowMs;
+    place.state = 'known';
+    if (errorOf(response)?.code !== 'KVD_SESSION_EXPIRED') {
+      if (response.type === 'result') session.used(nowMs);
       return response;
     }
-    if (this.#numbering === numbering) this.#numbering = null;
-    return unknown('the session of this replica has expired');
+    if (this.#session === session) this.#session = null;
+    const message = 'the session of this replica has expired';
+    return { type: 'error', code: 'KVD_OUTCOME_UNKNOWN', message, outcome: 'unknown' };
   }
 
   #send(timeoutMs: number, command: Uint8Array, client?: Socket): Promise<Response> {
@@ -129,23 +114,10 @@ export class OwnSession {
     const command = encodeCommand({ type: 'open-session' });
     const response = await this.#send(OPEN_MS, command);
     this.#opening = null;
-    if (response.type === 'result' && response.result.type === 'session') {
-      const { session } = response.result;
-      this.#numbering = { session, last: 0, unanswered: new Set(), usedMs: this.#now() };
-    }
+    if (response.type === 'result' && response.result.type === 'session')
+      this.#session = new Session(response.result.session, this.#now());
     return response;
   }
-}
-
-function isSpent({ usedMs, last, unanswered }: Numbering, nowMs: number): boolean {
-  const [lowest = last] = unanswered;
-  return nowMs - usedMs > STALE_MS || last - lowest >= NUMBERS_MAX;
-}
-
-/** Says whether the session has expired. The state says so, or a leader that has asked the state. */
-function isExpired(response: Response): boolean {
-  const error = response.type === 'result' ? response.result : response;
-  return error.type === 'error' && error.code === 'KVD_SESSION_EXPIRED';
 }
 
 function notDone(message: string): Response {
@@ -155,8 +127,4 @@ function notDone(message: string): Response {
     message: `${message}; nothing was done`,
     outcome: 'not-done',
   };
-}
-
-function unknown(message: string): Response {
-  return { type: 'error', code: 'KVD_OUTCOME_UNKNOWN', message, outcome: 'unknown' };
 }

@@ -5,21 +5,14 @@
  * It also decides what may be said when the operation ends. 'not-done' is allowed only if no attempt can have
  * been carried out, or can yet be. Otherwise the outcome is unknown, whatever later attempts answer.
  */
-import {
-  encodeCommand,
-  ERRORS,
-  type ErrorCode,
-  KvdError,
-  type MutateRequest,
-  operationId,
-  type Origin,
-  outcomeOf,
-  type Request,
-  type Response,
-  type SessionId,
-  withOrigin,
-} from '@kvd/protocol';
-import { copyBytes } from '../bytes.js';
+import { encodeCommand } from '../commands/command-codec.js';
+import type { Origin, SessionId } from '../commands/commands.js';
+import { withOrigin } from '../commands/with-origin.js';
+import { ERRORS, type ErrorCode, KvdError, type Outcome, outcomeOf, withCause } from '../errors.js';
+import { operationId } from '../json/json.js';
+import { copyBytes } from '../operations/arguments.js';
+import type { MutateRequest, Request, Response } from '../requests/requests.js';
+import type { Place } from './session.js';
 
 /** What the history says of a mutation. An empty principal means the principal of the session. */
 export interface Note {
@@ -66,14 +59,12 @@ const ANSWER_MS_MIN = 250;
 const ANSWER_MS_MAX = 500;
 /** Bytes that an operation counts for, besides its key and value. */
 const OVERHEAD_BYTES = 128;
-/** Replaces a task that will not be sent again, to release its memory. */
-const NOTHING: Task = { type: 'close-session', session: 0 };
 
 export class Operation {
   /** The id of its requests, the same on every connection; 0 until the operation is admitted. */
   requestId = 0;
-  session: SessionId = 0;
-  sequence = 0;
+  /** Its number in the session; null: it has none, or not yet. */
+  place: Place | null = null;
   /** Number of attempts that were sent, and neither answered nor lost. */
   outstanding = 0;
   /** An attempt was lost or answered 'unknown': it may have been carried out. */
@@ -91,8 +82,7 @@ export class Operation {
   readonly isMutation: boolean;
   /** The cluster is being asked what became of the operation. */
   asked = false;
-  /** The operation ended with an unknown outcome. Its number is kept, so that the cluster can be asked. */
-  unresolved = false;
+  /** What every attempt sends, if it is no read. */
   private command: Uint8Array | null = null;
 
   constructor(
@@ -103,11 +93,11 @@ export class Operation {
     private readonly onError: (error: KvdError) => void,
   ) {
     this.bytes = OVERHEAD_BYTES + payloadBytes(task);
-    this.isMutation =
-      task.type === 'put' ||
-      task.type === 'delete' ||
-      task.type === 'delete-range' ||
-      task.type === 'numbered';
+    this.isMutation = 'note' in task;
+  }
+
+  get begunMs(): number {
+    return this.deadlineMs - this.timeoutMs;
   }
 
   /** Copies what belongs to the caller, who may change it before it is sent. */
@@ -118,52 +108,27 @@ export class Operation {
   }
 
   /**
-   * Encodes the command with its place in the session. Every attempt sends these bytes.
-   * @throws KvdError KVD_TOO_LARGE
+   * The request for an attempt that is made now.
+   * @throws KvdError KVD_TOO_LARGE: with its number the command is too large
    */
-  assign(origin: Origin): void {
-    const task = this.task;
-    switch (task.type) {
-      case 'put':
-        // Not `...task`: copying the fields by name is faster, and every put comes through here.
-        this.command = encodeCommand({ type: 'put', origin, key: task.key, value: task.value });
-        break;
-      case 'delete':
-      case 'delete-range':
-        this.command = encodeCommand({ ...task, origin });
-        break;
-      case 'numbered':
-        this.command = withOrigin(task.command, origin);
-        break;
-      default:
-        return;
-    }
-    if (task.note !== null)
-      this.command = encodeCommand({ type: 'noted', ...task.note, command: this.command });
-    this.session = origin.session;
-    this.sequence = origin.sequence;
-  }
-
-  /** The request for an attempt that is made now. */
   request(nowMs: number): Request {
     const leftMs = Math.max(1, this.deadlineMs - nowMs);
     const marginMs = Math.min(Math.max(leftMs * ANSWER_SHARE, ANSWER_MS_MIN), ANSWER_MS_MAX, leftMs / 2);
     const timeoutMs = Math.max(1, Math.floor(leftMs - marginMs));
     const task = this.task;
-    if (this.command !== null) return { type: 'mutate', timeoutMs, command: this.command };
     if (task.type === 'get') {
       const { consistency, key, revision } = task;
       return { type: 'get', timeoutMs, consistency, key, revision };
     }
     if (isRead(task)) return { ...task, timeoutMs };
-    this.command = commandOf(task);
+    this.command ??= 'note' in task ? numbered(task, this.place) : commandOf(task);
     return { type: 'mutate', timeoutMs, command: this.command };
   }
 
   succeed(response: Response): void {
     if (this.settled) return;
     this.settled = true;
-    this.drop();
+    if (this.place !== null) this.place.state = 'known';
     this.onAnswer(response);
     this.onSettled?.();
   }
@@ -171,19 +136,11 @@ export class Operation {
   fail(error: KvdError): void {
     if (this.settled) return;
     this.settled = true;
-    if (error.outcome === 'unknown' && this.sequence > 0) {
-      error.operationId = operationId(this.session, this.sequence);
-      this.unresolved = true;
-    }
-    this.drop();
+    const { place } = this;
+    if (place !== null) place.state = error.outcome === 'unknown' ? 'unknown' : 'known';
+    if (place?.state === 'unknown') error.operationId = operationId(place.session, place.sequence);
     this.onError(error);
     this.onSettled?.();
-  }
-
-  /** The operation itself may stay in memory, because the session keeps its number. */
-  private drop(): void {
-    this.task = NOTHING;
-    this.command = null;
   }
 
   /**
@@ -208,21 +165,6 @@ export class Operation {
     );
   }
 
-  /** True if the outcome is open after this refusal, and the cluster can tell it. */
-  canBeAskedAbout(refusal: KvdError): boolean {
-    if (this.sequence === 0 || refusal.code === 'KVD_SESSION_EXPIRED') return false;
-    return this.verdict(refusal) !== refusal;
-  }
-
-  /** Ends the operation after `refusal`. `answer` says what became of it; null: it is not known. */
-  endRefused(refusal: KvdError, answer: Response | null): void {
-    const result = answer?.type === 'result' ? answer.result : null;
-    const outcome = result?.type === 'outcome' ? result.outcome : null;
-    if (outcome?.status === 'never') this.fail(refusal);
-    else if (outcome?.status === 'applied') this.succeed({ type: 'result', result: outcome.result });
-    else this.fail(this.verdict(refusal));
-  }
-
   /** When it has to be sent again, or its time is over. */
   get nextStepMs(): number {
     return this.retryAtMs > 0 ? Math.min(this.retryAtMs, this.deadlineMs) : this.deadlineMs;
@@ -242,10 +184,10 @@ export class Operation {
   }
 }
 
-/** Sets the error's cause. */
-export function withCause(error: KvdError, cause: unknown): KvdError {
-  error.cause = cause;
-  return error;
+/** The error for a response of a type that the request cannot have. */
+export function unexpected(response: Response, outcome: Outcome): KvdError {
+  const type = response.type === 'result' ? response.result.type : response.type;
+  return new KvdError('KVD_INTERNAL', `the replica sent an answer of type '${type}'`, outcome);
 }
 
 /** The error in a response; null when it has none. */
@@ -258,49 +200,34 @@ export function errorOf(response: Response): KvdError | null {
 }
 
 function payloadBytes(task: Task): number {
-  switch (task.type) {
-    case 'put':
-      return task.key.length + task.value.length;
-    case 'delete':
-    case 'get':
-      return task.key.length;
-    case 'numbered':
-    case 'repeatable':
-      return task.command.length;
-    default:
-      return 0;
-  }
+  if (task.type === 'put') return task.key.length + task.value.length;
+  return 'command' in task ? task.command.length : 'key' in task ? task.key.length : 0;
 }
 
-const READS: ReadonlySet<Task['type']> = new Set([
-  'get',
-  'scan',
-  'leases',
-  'journal',
-  'journals',
-  'jobs',
-  'history',
-  'revision-at',
+const REPEATABLE: ReadonlySet<Task['type']> = new Set([
+  'open-session',
+  'keep-alive',
+  'close-session',
+  'repeatable',
 ]);
 
 function isRead(task: Task): task is ReadTask {
-  return READS.has(task.type);
+  return !('note' in task || REPEATABLE.has(task.type));
 }
 
-/** The command of a task without a number. */
-function commandOf(task: Numbered | Repeatable): Uint8Array {
-  switch (task.type) {
-    case 'repeatable':
-      return task.command;
-    case 'keep-alive':
-      return encodeCommand({ type: 'txn', origin: task.origin, compares: [], success: [], failure: [] });
-    case 'open-session':
-    case 'close-session':
-      return encodeCommand(task);
-    case 'put':
-    case 'delete':
-    case 'delete-range':
-    case 'numbered':
-      throw new Error('a mutation has no number');
-  }
+/** The command of a mutation that has its place. */
+function numbered(task: Numbered, origin: Origin | null): Uint8Array {
+  if (origin === null) throw new Error('a mutation has no number');
+  let command: Uint8Array;
+  // Not `...task`: copying the fields by name is faster, and every put comes through here.
+  if (task.type === 'put') command = encodeCommand({ type: 'put', origin, key: task.key, value: task.value });
+  else if (task.type === 'numbered') command = withOrigin(task.command, origin);
+  else command = encodeCommand({ ...task, origin });
+  return task.note === null ? command : encodeCommand({ type: 'noted', ...task.note, command });
+}
+
+function commandOf(task: Repeatable): Uint8Array {
+  if (task.type === 'repeatable') return task.command;
+  if (task.type !== 'keep-alive') return encodeCommand(task);
+  return encodeCommand({ type: 'txn', origin: task.origin, compares: [], success: [], failure: [] });
 }

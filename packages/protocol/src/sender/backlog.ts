@@ -2,7 +2,7 @@
  * Operations that wait to be sent. Mutations and reads have a queue each, so that mutations that wait for a
  * session hold up no read. Bounded in number and bytes.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '../errors.js';
 import { Fifo } from './fifo.js';
 import type { Operation } from './operation.js';
 
@@ -40,25 +40,22 @@ export class Backlog {
     this.bytes += operation.bytes;
   }
 
-  /**
-   * Removes operations from the front of each queue as long as `admit` returns true, and those that ended
-   * while they waited.
-   */
-  drain(admit: (operation: Operation) => boolean): void {
+  /** Hands operations from the front of each queue to `admit` while there is room. Drops those that have ended. */
+  drain(hasRoomFor: (operation: Operation) => boolean, admit: (operation: Operation) => void): void {
     for (const queue of [this.mutations, this.reads]) {
       for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
-        if (!next.settled && !admit(next)) break;
+        if (!next.settled && !hasRoomFor(next)) break;
         queue.shift();
         this.bytes -= next.bytes;
+        if (!next.settled) admit(next);
       }
     }
   }
 
-  /** Calls `visit` for each operation, and removes those that have ended then. */
-  sift(visit: (operation: Operation) => void): void {
+  /** Drops the operations that have ended. */
+  sift(): void {
     for (const queue of [this.mutations, this.reads]) {
       queue.filter((operation) => {
-        visit(operation);
         if (operation.settled) this.bytes -= operation.bytes;
         return !operation.settled;
       });
