@@ -59,8 +59,8 @@ const result: ResultDescription<JobMoved> = {
   hasChanged: ({ moved }) => moved,
 };
 
-function make(queue: string, id: string, to: JobTarget, options: MoveJobOptions = {}): MoveJob {
-  const { claim = 0, delayMs = 0, keepMs = 0, value } = options;
+function make(queue: string, id: string, to: JobTarget, options?: MoveJobOptions): MoveJob {
+  const { claim = 0, delayMs = 0, keepMs = 0, value } = options ?? {};
   checkName('queue', queue);
   checkId(id);
   if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'the id of a job has at least one character');
