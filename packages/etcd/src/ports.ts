@@ -3,6 +3,7 @@ import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } 
 import type { ReplicaApi } from '@kvd/replica';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import type { Headers } from './services/identity.js';
 
 /** Sends requests with the rights of one token. It never rejects: an error is a response. */
 export interface Asker {
@@ -14,7 +15,7 @@ export interface Asker {
 }
 
 /** Why a connection may not be used: a certificate that is missing or not trusted. */
-export interface Proof {
+interface Proof {
   /** The token that the certificate stands for; empty: none. */
   readonly token: TokenId;
   /** Why the connection may not be used; null: it may. */
@@ -40,7 +41,7 @@ export interface Logins {
 
 export interface EtcdPorts {
   readonly replica: Pick<ReplicaApi, 'watch' | 'unwatch' | 'forgetWatches' | 'watchedThrough' | 'status'>;
-  askerOf(token: TokenId): Asker;
+  readonly askerOf: (token: TokenId) => Asker;
   readonly logins: Logins;
   /** Can clients show certificates? */
   readonly hasTls: boolean;
@@ -69,6 +70,10 @@ export interface EtcdPorts {
   onKnown(socket: Socket, token: TokenId): void;
   /** Called when a client had no right to a method. `isKnown`: its token is valid, and has too few rights. */
   onRefused(remoteAddress: string, method: string, reason: string, isKnown: boolean): void;
+  /** How often users, roles and rights have changed, as far as this replica has applied. */
+  rightsChanges(): number;
+  /** The metrics of the replica under etcd's names, as Prometheus reads them. */
+  metrics(): Promise<string>;
   /** The size of the data directory. 0: it was not measured yet. */
   diskBytes(): number;
   /** How much more its disk can take. */
@@ -89,14 +94,20 @@ export interface EtcdPorts {
 
 /** The client that a request came from. */
 export interface Caller {
+  readonly ports: EtcdPorts;
+  readonly headers: Headers;
   readonly token: TokenId;
   readonly asker: Asker;
   readonly remoteAddress: string;
   /** Stands for the connection. */
   readonly connection: object;
   readonly timeoutMs: number;
+  /** Is the client to be told when this replica knows no leader? */
+  readonly needsLeader: boolean;
+  /** Has the client hung up? */
+  isGone(): boolean;
   /** Calls back once the client has hung up, or at once if it has. Returns a function that cancels this. */
-  whenGone(callback: () => void): () => void;
+  readonly whenGone: (callback: () => void) => () => void;
   /** Has the client read most of the answers that it has got? */
   hasRoom(): boolean;
   /** Calls back once the client has read most of them, or is gone. */

@@ -3,11 +3,10 @@ import type { CommandResult, Response } from '@kvd/protocol';
 import { NO_TOKEN, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { FakeReplica } from '../../kvd/test/fake-replica.js';
-import { deleteRange } from '../src/services/kv-service.js';
-import { put } from '../src/kv/put.js';
+import { deleteRange, put } from '../src/services/kv-service.js';
 import { txn } from '../src/kv/txn.js';
-import { DeleteRangeRequest, PutRequest, TxnRequest } from '../src/messages/kv.js';
-import type { Caller } from '../src/ports.js';
+import { DeleteRangeRequest, PutRequest, TxnRequest } from '../src/codec/kv-messages.js';
+import type { Caller, EtcdPorts } from '../src/ports.js';
 import { Headers } from '../src/services/identity.js';
 
 const headers = new Headers(new FakeReplica());
@@ -22,6 +21,10 @@ function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILA
     session: { mutate: () => Promise.resolve<Response>({ type: 'result', result }) },
   };
   return {
+    ports: {} as EtcdPorts,
+    headers,
+    needsLeader: false,
+    isGone: () => false,
     token: NO_TOKEN,
     asker,
     remoteAddress: '',
@@ -36,15 +39,15 @@ function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILA
 for (const code of ['KVD_COMPACTED', 'KVD_UNAVAILABLE'] as const) {
   test(`a change that was done is not said to have failed with ${code}`, async (t) => {
     const one = PutRequest.decode(PutRequest.encode({ key, prev_kv: true }));
-    await t.rejects(put(callerWith({ type: 'put', revision: 7 }, code), one, headers), UNKNOWN);
+    await t.rejects(put(callerWith({ type: 'put', revision: 7 }, code), one), UNKNOWN);
 
     const deletion = DeleteRangeRequest.decode(DeleteRangeRequest.encode({ key, prev_kv: true }));
     const deleted: CommandResult = { type: 'deleted', revision: 7, deleted: 1 };
-    await t.rejects(deleteRange(callerWith(deleted, code), deletion, headers), UNKNOWN);
+    await t.rejects(deleteRange(callerWith(deleted, code), deletion), UNKNOWN);
 
     const all = TxnRequest.decode(TxnRequest.encode({ success: [{ request_put: { key, prev_kv: true } }] }));
     const done: CommandResult = { type: 'txn', succeeded: true, revision: 7, results: [{ type: 'put' }] };
-    await t.rejects(txn(callerWith(done, code), all, headers), UNKNOWN);
+    await t.rejects(txn(callerWith(done, code), all), UNKNOWN);
   });
 }
 
@@ -65,9 +68,9 @@ test('a change that returns what the client may not read is refused before it is
   };
   const REFUSED = { message: 'etcdserver: permission denied' };
   const one = PutRequest.decode(PutRequest.encode({ key, prev_kv: true }));
-  await t.rejects(put(caller, one, headers), REFUSED);
+  await t.rejects(put(caller, one), REFUSED);
   const deletion = DeleteRangeRequest.decode(DeleteRangeRequest.encode({ key, prev_kv: true }));
-  await t.rejects(deleteRange(caller, deletion, headers), REFUSED);
+  await t.rejects(deleteRange(caller, deletion), REFUSED);
   const both = { success: [{ request_put: { key } }], failure: [{ request_range: { key } }] };
-  await t.rejects(txn(caller, TxnRequest.decode(TxnRequest.encode(both)), headers), REFUSED);
+  await t.rejects(txn(caller, TxnRequest.decode(TxnRequest.encode(both))), REFUSED);
 });

@@ -4,7 +4,7 @@ import { freePorts } from '../../../test/support/ports.js';
 import { connect as connectHttp2 } from 'node:http2';
 import { Etcd3 } from 'etcd3';
 import { test } from 'tap';
-import { PutRequest } from '../src/messages/kv.js';
+import { PutRequest } from '../src/codec/kv-messages.js';
 
 test('programs written for etcd run on kvd, and their data is there for all', async (t) => {
   const etcdPorts = await freePorts(3);

@@ -265,7 +265,11 @@ test('calls that the client gives up count until they are answered, and the next
 test('a request over HTTP/1.1 that does not come to its end is given up', async (t) => {
   const times = { headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 };
   const ports = { replica: new FakeReplica() } as unknown as EtcdPorts;
-  const gateway = new JsonGateway([], new Callers(ports), new Uploads(), ports, times);
+  const gateway = new JsonGateway(
+    { ports, methods: [], callers: new Callers(ports), uploads: new Uploads() },
+    async () => '',
+    times,
+  );
   const server = createServer((socket) => gateway.serve(socket)).listen(0, '127.0.0.1');
   t.teardown(() => server.close());
   await once(server, 'listening');

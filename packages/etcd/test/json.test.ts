@@ -191,7 +191,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     const refused = { message: /user name is empty/ };
     t.match(await refusalOf(new Talk(t, `ws://${address}/v3/watch`)), [400, refused]);
 
-    for (const path of ['/v3/maintenance/alarm', '/v3/auth/status', '/v3/maintenance/status'])
+    for (const path of ['/v3/maintenance/alarm', '/v3/auth/user/list', '/v3/maintenance/status'])
       t.match(await post(path, {}), refused, `strangers are not told ${path}`);
     const metrics = (headers: Record<string, string>) => fetch(`http://${address}/metrics`, { headers });
     t.match(await (await metrics({})).json(), refused);
@@ -202,7 +202,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
       until(() => lines(cluster.log(1), 'request-refused').some((line) => line.includes(what)), what);
     // There is one line a second for strangers.
     await until(async () => {
-      t.match(await post('/v3/auth/status', {}), refused);
+      t.match(await post('/v3/auth/user/list', {}), refused);
       return lines(cluster.log(1), 'none came that is valid').length > 0;
     }, 'a call without a token to be logged');
     await until(async () => {

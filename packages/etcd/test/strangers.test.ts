@@ -11,7 +11,7 @@ import { kvdBin, startCluster } from '../../../test/support/cluster.js';
 import { until } from '../../../test/support/kvd-process.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { FakeReplica } from '../../kvd/test/fake-replica.js';
-import { WatchRequest } from '../src/messages/watch.js';
+import { WatchRequest } from '../src/codec/kv-messages.js';
 import type { EtcdPorts } from '../src/ports.js';
 import { type EtcdLimits, EtcdServer, LIMITS } from '../src/server/etcd-server.js';
 import { sealFrame } from '../src/server/grpc-frames.js';

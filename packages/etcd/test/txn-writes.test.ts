@@ -1,7 +1,7 @@
 /** Deletions of a transaction: each key is deleted by the first one that names it. */
 import { test } from 'tap';
 import { writesOf } from '../src/kv/txn.js';
-import { TxnRequest } from '../src/messages/kv.js';
+import { TxnRequest } from '../src/codec/kv-messages.js';
 
 test('deletions that overlap delete each key once', (t) => {
   const of = (...ranges: readonly (readonly [key: string, end?: string])[]): readonly string[] => {

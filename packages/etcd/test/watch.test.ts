@@ -3,12 +3,13 @@ import type { Request, Response, WatchMessage, WatchRequest } from '@kvd/protoco
 import { NO_TOKEN } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
 import { type Test, test } from 'tap';
+import { until } from '../../../test/support/kvd-process.js';
 import { FakeReplica } from '../../kvd/test/fake-replica.js';
-import { WatchCreateRequest, WatchRequest as WatchRequestMessage } from '../src/messages/watch.js';
+import { WatchCreateRequest, WatchRequest as WatchRequestMessage } from '../src/codec/kv-messages.js';
 import type { Caller, EtcdPorts } from '../src/ports.js';
 import { Headers } from '../src/services/identity.js';
 import type { Conversation } from '../src/services/method.js';
-import { watchService } from '../src/services/watch-service.js';
+import { WATCHES } from '../src/services/watch-service.js';
 import { Watch, type WatchAnswer } from '../src/services/watch.js';
 
 const caller = { token: NO_TOKEN } as Caller;
@@ -76,15 +77,20 @@ function streamWith(answerTo: (request: Request) => Promise<Response>): {
       void opened.push({ sink, id, fromRevision }),
   });
   const ports = { replica, onWatch: () => undefined } as unknown as EtcdPorts;
-  const [method] = watchService(new Headers(replica), ports);
+  const [method] = WATCHES;
   if (method?.kind !== 'stream') throw new Error('a watch is a stream');
   const answers = {
-    bufferedBytes: 0,
+    bufferedBytes: () => 0,
     send: (answer: unknown) => void told.push(answer),
     end: () => void told.push('end'),
   };
-  const asking = { ...caller, asker: { request: answerTo } } as unknown as Caller;
-  return { conversation: method.open(answers, asking) as Conversation<unknown>, told, opened };
+  const asking = {
+    ...caller,
+    ports,
+    headers: new Headers(replica),
+    asker: { request: answerTo },
+  } as unknown as Caller;
+  return { conversation: method.open(asking, answers), told, opened };
 }
 
 const COMPACTED = { type: 'ended', code: 'KVD_COMPACTED', message: 'it is gone' } as const;
@@ -155,6 +161,7 @@ test('progress that is asked for before a watch has begun is told once it has', 
   conversation.onMessage(request({ progress_request: {} }));
   t.strictSame(told, [], 'the replica still asks its leader what now is');
   opened[0]?.sink.tell(opened[0].id, { type: 'created', revision: 4 });
+  await until(() => told.length > 1, 'the progress');
   t.match(told, [{ created: true }, { watch_id: -1 }]);
   opened[0]?.sink.tell(opened[0].id, { type: 'progress', revision: 5, behind: false });
   t.equal(told.length, 2, 'and only once');

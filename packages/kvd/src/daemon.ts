@@ -412,6 +412,7 @@ class RunningDaemon implements Daemon {
       dataDirectory: this.#dataDirectory,
       state: state instanceof KvState ? state : null,
       isDiskFull: () => this.#guard.isDiskFull,
+      metrics: () => this.#metrics.text('etcd'),
       door: this.#door,
       admission: this.#admission,
       connections: this.#connections,
@@ -576,6 +577,7 @@ class RunningDaemon implements Daemon {
       httpRequests: () => this.#http.activeRequests,
       clients: () => ({ connections: this.#listener.stats().connections, ...this.#clientBytes.totals() }),
       peers: () => this.#mesh.stats(),
+      etcdBytes: () => this.#etcd?.bytes.totals(),
       slowMs: () => this.#replica.slowMs,
       recentLag: () => this.#loopLag.recent(),
       room: () => this.#room.read(),
@@ -750,7 +752,8 @@ class RunningDaemon implements Daemon {
     const welcome = this.#welcome();
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      this.#metrics.leaderChanged();
+      const { leader, why } = this.#recorder.leadership;
+      this.#metrics.leaderChanged(leader === this.#options.id && !why.includes('handed over'));
       // Later, because this is called from within the replica.
       setImmediate(() => this.#door.learn());
     }

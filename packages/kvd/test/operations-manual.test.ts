@@ -59,6 +59,7 @@ test('every metric that OPERATIONS names exists', async (t) => {
     httpRequests: () => 0,
     clients: () => ({ connections: 0, bytesIn: 0, bytesOut: 0 }),
     peers: () => [],
+    etcdBytes: () => undefined,
     slowMs: () => 0,
     recentLag: () => ({ p50: 0, p99: 0, max: 0 }),
     tls: () => ({

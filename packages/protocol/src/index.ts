@@ -22,6 +22,7 @@ export { checkLeaseId, leaseNumber } from './commands/lease-id.js';
 export {
   AHEAD_LEVEL,
   BACKWARDS_LEVEL,
+  ETCD_LEVEL,
   HISTORY_LEVEL,
   IDENTITY_LEVEL,
   JOBS_LEVEL,

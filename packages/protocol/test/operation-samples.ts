@@ -10,8 +10,8 @@ import { entry, int64, ofType, record, uint, value } from './generators.js';
 export interface Sample<Op, Result> {
   readonly operations: readonly {
     readonly operation: Op;
-    /** As users write it, with its name. */
-    readonly json: Readonly<Record<string, unknown>>;
+    /** As users write it, with its name. Absent: they cannot. */
+    readonly json?: Readonly<Record<string, unknown>>;
     /** In hex. Blanks are ignored. */
     readonly bytes: string;
     /** The lowest level of a command that has it. */
@@ -47,6 +47,11 @@ export const SAMPLES: {
         json: { put: { key: 'a', value: '1', keepLease: true } },
         bytes: '93 06 c40161 c40131',
         level: 1,
+      },
+      {
+        operation: { type: 'put', key: a, value: utf8(''), lease: 7, keeps: { value: true, lease: false } },
+        bytes: '95 0b c40161 c400 07 92c3c2',
+        level: 6,
       },
     ],
     results: [{ result: { type: 'put' }, json: { put: true }, bytes: '91 01' }],

@@ -48,7 +48,7 @@ for (const [type, { operations, results }] of samples)
         else t.throws(() => decodeCommand(expected), { code: 'KVD_BAD_REQUEST' }, `not in level ${own}`);
       }
       // oxlint-disable-next-line unicorn/no-thenable -- a list, which nobody awaits
-      t.match(readTxnJson({ then: [json] }), { success: [operation] });
+      if (json !== undefined) t.match(readTxnJson({ then: [json] }), { success: [operation] });
     }
     for (const { result, json, bytes } of results) {
       const txn = { type: 'txn', revision: 7, succeeded: true, results: [result] } as const;

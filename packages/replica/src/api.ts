@@ -43,6 +43,8 @@ export interface WatchSink {
   readonly token?: TokenId;
   /** Bytes that wait to be sent to this client, of watches and everything else. */
   readonly bufferedBytes: number;
+  /** True if its watches are not to end when this replica hears no leader for long. */
+  readonly staysWithoutLeader?: boolean;
   tell(watchId: number, message: WatchMessage): void;
 }
 

@@ -77,6 +77,8 @@ export interface Rights {
   readonly enabled: boolean;
   /** Changes whenever a token or `enabled` does. */
   readonly version: number;
+  /** How many commands have changed tokens, roles or `enabled`. The same on all replicas. */
+  readonly changes: number;
   /** How often the token may ask in a second; 0: there is no limit. */
   rateOf(token: TokenId): number;
   /** Empty: there is no such token. */

@@ -55,7 +55,7 @@ function valueToJson({ kind, names, of }: NamedField, value: unknown): unknown {
 export function fromJson(type: AnyMessage, json: unknown): Values {
   if (typeof json !== 'object' || json === null || Array.isArray(json))
     throw new ProtoError('an object is expected');
-  const values: Record<string, unknown> = type.defaults();
+  const values = type.defaults() as Record<string, unknown>;
   for (const [name, value] of Object.entries(json)) {
     const field = type.fields.find((each) => each.name === name || camelCase(each.name) === name);
     if (field === undefined || value === null) continue;

@@ -1,6 +1,6 @@
 /**
  * Messages of Protocol Buffers as tables of fields. One table gives the type in TypeScript, the bytes and the JSON
- * (json.ts) of a message. Names are those of etcd's .proto files.
+ * (message-json.ts) of a message. Names are those of etcd's .proto files.
  *
  * A field that did not come has its default: 0, false, nothing in it, or null for a message. A default is not
  * written.
@@ -98,11 +98,11 @@ export type Int64 = number | bigint;
 
 export type FieldKind = 'bytes' | 'string' | 'bool' | 'number' | 'int64' | 'enum' | 'packed' | 'message';
 
-export interface Field<Read, Written> {
+export interface Field<Read, Written = Read> {
   readonly number: number;
   readonly kind: FieldKind;
   readonly repeated: boolean;
-  /** For a field that is a message: its type. A function, because types may contain each other. */
+  /** For a field that is a message: its type. */
   readonly of: (() => AnyMessage) | null;
   /** For an enum: its names by number. */
   readonly names: readonly string[];
@@ -111,8 +111,8 @@ export interface Field<Read, Written> {
   readonly written?: Written;
 }
 
-type AnyField = Field<unknown, unknown>;
-type Fields = Readonly<Record<string, AnyField>>;
+type AnyField = Field<unknown>;
+export type Fields = Readonly<Record<string, AnyField>>;
 type ReadOf<F> = { readonly [K in keyof F]: F[K] extends Field<infer Read, unknown> ? Read : never };
 type WrittenOf<F> = {
   readonly [K in keyof F]?: F[K] extends Field<unknown, infer Written> ? Written | undefined : never;
@@ -147,35 +147,35 @@ const field = <Read, Written = Read>(
   ({ number, kind, repeated: false, of: null, names: [], ...more, fallback }) as Field<Read, Written>;
 
 export const bytes = (number: number): Field<Buffer, Uint8Array> => field(number, 'bytes', EMPTY);
-export const string = (number: number): Field<string, string> => field(number, 'string', '');
-export const bool = (number: number): Field<boolean, boolean> => field(number, 'bool', false);
+export const string = (number: number): Field<string> => field(number, 'string', '');
+export const bool = (number: number): Field<boolean> => field(number, 'bool', false);
 /** A whole number that is never large: a revision, a count, a time. */
-export const whole = (number: number): Field<number, number> => field(number, 'number', 0);
+export const whole = (number: number): Field<number> => field(number, 'number', 0);
 /** An id, which may have all 64 bits. */
-export const int64 = (number: number): Field<Int64, Int64> => field<Int64>(number, 'int64', 0);
+export const int64 = (number: number): Field<Int64> => field(number, 'int64', 0);
 /** An enum. `names` are its words, by number. */
-export const oneOf = (number: number, names: readonly string[]): Field<number, number> =>
+export const oneOf = (number: number, names: readonly string[]): Field<number> =>
   field(number, 'enum', 0, { names });
 /** A number of 32 bits. JSON has it as a number, like an enum without names. */
-export const short = (number: number): Field<number, number> => field(number, 'enum', 0);
+export const short = (number: number): Field<number> => field(number, 'enum', 0);
 /** A list of numbers or enums, which is written as one field of bytes. */
-export const manyOf = (
-  number: number,
-  names: readonly string[],
-): Field<readonly number[], readonly number[]> => field<readonly number[]>(number, 'packed', NONE, { names });
+export const manyOf = (number: number, names: readonly string[]): Field<readonly number[]> =>
+  field(number, 'packed', NONE, { names });
+/** A function in the place of `of` is for types that contain each other. */
 export const message = <Read, Written>(
   number: number,
-  of: () => Message<Read, Written>,
-): Field<Read | null, Written | null> => field<Read | null, Written | null>(number, 'message', null, { of });
+  of: Message<Read, Written> | (() => Message<Read, Written>),
+): Field<Read | null, Written | null> =>
+  field(number, 'message', null, { of: of instanceof Message ? () => of : of });
 export const messages = <Read, Written>(
   number: number,
-  of: () => Message<Read, Written>,
+  of: Message<Read, Written>,
 ): Field<readonly Read[], readonly Written[]> =>
-  field<readonly Read[], readonly Written[]>(number, 'message', NONE, { of, repeated: true });
-export const strings = (number: number): Field<readonly string[], readonly string[]> =>
-  field<readonly string[]>(number, 'string', NONE, { repeated: true });
+  field(number, 'message', NONE, { of: () => of, repeated: true });
+export const strings = (number: number): Field<readonly string[]> =>
+  field(number, 'string', NONE, { repeated: true });
 export const manyBytes = (number: number): Field<readonly Buffer[], readonly Uint8Array[]> =>
-  field<readonly Buffer[], readonly Uint8Array[]>(number, 'bytes', NONE, { repeated: true });
+  field(number, 'bytes', NONE, { repeated: true });
 
 export interface NamedField extends AnyField {
   readonly name: string;
@@ -216,8 +216,8 @@ export class Message<Read, Written> {
   }
 
   /** The values of a message without any field. */
-  defaults(): Values {
-    return { ...this.#defaults };
+  defaults(): Read {
+    return { ...this.#defaults } as Read;
   }
 
   readFrom(reader: ProtoReader): Values {
@@ -255,8 +255,10 @@ export class Message<Read, Written> {
 
 const WRITER = new ProtoWriter();
 
-export function define<F extends Fields>(fields: F): Message<ReadOf<F>, WrittenOf<F>> {
-  return new Message<ReadOf<F>, WrittenOf<F>>(fields);
+export type Defined<F> = Message<ReadOf<F>, WrittenOf<F>>;
+
+export function define<F extends Fields>(fields: F): Defined<F> {
+  return new Message(fields);
 }
 
 function readValue(reader: ProtoReader, { kind, of }: NamedField): unknown {

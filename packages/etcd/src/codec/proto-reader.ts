@@ -11,12 +11,11 @@ const SAFE_VARINT_BYTES_MAX = 8;
 
 export class ProtoReader {
   readonly #bytes: Buffer;
-  #at: number;
+  #at = 0;
   #end: number;
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes;
-    this.#at = 0;
     this.#end = bytes.length;
   }
 
@@ -52,19 +51,16 @@ export class ProtoReader {
 
   /** A view on the next bytes, behind their length. */
   view(): Buffer {
-    const length = this.number();
+    const end = this.#endOf(this.number());
     const start = this.#at;
-    if (length < 0 || length > this.#end - start) throw new ProtoError('a field is longer than its message');
-    this.#at = start + length;
+    this.#at = end;
     return this.#bytes.subarray(start, this.#at);
   }
 
   /** Reads a message within this one, with `read`. */
   within<T>(read: (reader: ProtoReader) => T): T {
-    const length = this.number();
     const end = this.#end;
-    if (length < 0 || length > end - this.#at) throw new ProtoError('a field is longer than its message');
-    this.#end = this.#at + length;
+    this.#end = this.#endOf(this.number());
     const value = read(this);
     this.#end = end;
     return value;
@@ -73,14 +69,16 @@ export class ProtoReader {
   skip(wire: number): void {
     if (wire === WIRE.varint) this.int64();
     else if (wire === WIRE.bytes) this.view();
-    else if (wire === WIRE.fixed64) this.#advance(8);
-    else if (wire === WIRE.fixed32) this.#advance(4);
+    else if (wire === WIRE.fixed64) this.#at = this.#endOf(8);
+    else if (wire === WIRE.fixed32) this.#at = this.#endOf(4);
     else throw new ProtoError(`a field has the unknown wire type ${wire}`);
   }
 
-  #advance(bytes: number): void {
-    if (bytes > this.#end - this.#at) throw new ProtoError('a field is longer than its message');
-    this.#at += bytes;
+  /** Where a field of this length ends. */
+  #endOf(length: number): number {
+    if (length < 0 || length > this.#end - this.#at)
+      throw new ProtoError('a field is longer than its message');
+    return this.#at + length;
   }
 
   #longInt64(): number | bigint {

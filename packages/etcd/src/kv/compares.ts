@@ -6,10 +6,9 @@
  */
 import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kvd/protocol';
 import type { Int64 } from '../codec/message.js';
-import type { Compare } from '../messages/kv.js';
-import { etcdRevision } from '../services/identity.js';
-import { leaseIdOf, leaseNumberOf } from '../services/lease-ids.js';
-import { isOneKey, type KeyRange, rangeOf } from './ranges.js';
+import type { Compare } from '../codec/kv-messages.js';
+import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/identity.js';
+import { isOneKey, rangeOf } from './ranges.js';
 
 const RESULT = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
 const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
@@ -22,10 +21,9 @@ export interface Guards {
 }
 
 export function guardsOf(compares: readonly Compare[]): Guards {
-  const guards = compares.map((compare) => (isOneKey(compare) ? keyGuards(compare) : rangeGuards(compare)));
   return {
-    compares: guards.flatMap((each) => each.compares),
-    ranges: guards.flatMap((each) => each.ranges),
+    compares: compares.filter(isOneKey).flatMap(keyGuards),
+    ranges: compares.filter((compare) => !isOneKey(compare)).flatMap(rangeGuards),
   };
 }
 
@@ -83,43 +81,33 @@ function wantedOf(compare: Compare): Int64 {
   }
 }
 
-function keyGuards(compare: Compare): Guards {
+function keyGuards(compare: Compare): KvdCompare[] {
   const { key, value } = compare;
   const comparison = RESULT[compare.result] ?? '=';
-  if (compare.target === TARGET.value) {
-    const exists = { key, target: 'exists', exists: true } as const;
-    return { compares: [exists, { key, target: 'value', comparison, value }], ranges: [] };
-  }
+  if (compare.target === TARGET.value)
+    return [
+      { key, target: 'exists', exists: true },
+      { key, target: 'value', comparison, value },
+    ];
   const number = numberGuard(compare, comparison);
-  if (number === 'always') return { compares: [], ranges: [] };
-  if (number === 'never')
-    return { compares: [{ key, target: 'version', comparison: '<', number: 0 }], ranges: [] };
-  return { compares: [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...number }], ranges: [] };
+  if (number === 'always') return [];
+  if (number === 'never') return [{ key, target: 'version', comparison: '<', number: 0 }];
+  return [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
 /** A range without keys counts as one absent key in etcd. In kvd every condition holds for it. */
-function rangeGuards(compare: Compare): Guards {
+function rangeGuards(compare: Compare): RangeCompare[] {
   const range = rangeOf(compare);
   const comparison = RESULT[compare.result] ?? '=';
-  const some = holdsFor(compare, [])
+  const some: RangeCompare[] = holdsFor(compare, [])
     ? []
-    : [{ ...range, target: 'count', comparison: '>', number: 0 } as const];
+    : [{ ...range, target: 'count', comparison: '>', number: 0 }];
   if (compare.target === TARGET.value)
-    return {
-      compares: [],
-      ranges: [...some, { ...range, target: 'value', comparison, value: compare.value }],
-    };
+    return [...some, { ...range, target: 'value', comparison, value: compare.value }];
   const number = numberGuard(compare, comparison);
-  if (number === 'always') return { compares: [], ranges: some };
-  if (number === 'never') return { compares: [], ranges: [...some, none(range)] };
-  return {
-    compares: [],
-    ranges: [...some, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }],
-  };
-}
-
-function none(range: KeyRange): RangeCompare {
-  return { ...range, target: 'count', comparison: '=', number: 0 };
+  if (number === 'always') return some;
+  if (number === 'never') return [...some, { ...range, target: 'count', comparison: '=', number: 0 }];
+  return [...some, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
 /** The condition with kvd's number instead of etcd's: 0 for an absent key, and one lower for revisions. */

@@ -12,24 +12,16 @@ let underWay = 0;
 
 /** Makes the rest of an answer when its turn has come. @throws StatusError when the client has hung up by then */
 export async function inTurn<Answer>(caller: Caller, make: () => Promise<Answer>): Promise<Answer> {
-  let isGone = false;
-  const unwatch = caller.whenGone(() => {
-    isGone = true;
-  });
-  try {
-    for (;;) {
-      await turn();
-      try {
-        if (isGone) throw status('canceled');
-        if (caller.hasRoom()) return await make();
-      } finally {
-        // The answer is written, and counts as unread, before the next one begins.
-        setImmediate(next);
-      }
-      await new Promise<void>((resolve) => caller.whenRoom(resolve));
+  for (;;) {
+    await turn();
+    try {
+      if (caller.isGone()) throw status('canceled');
+      if (caller.hasRoom()) return await make();
+    } finally {
+      // The answer is written, and counts as unread, before the next one begins.
+      setImmediate(next);
     }
-  } finally {
-    unwatch();
+    await new Promise<void>((resolve) => caller.whenRoom(resolve));
   }
 }
 

@@ -1,18 +1,15 @@
 /** Answers the call Range: which entries, in which order, and how many there are in all. */
-import type { Entry } from '@kvd/protocol';
+import type { Consistency, Entry, Revision } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
-import type { KeyValue, RangeRequest, RangeResponse } from '../messages/kv.js';
+import type { KeyValue, RangeRequest, RangeResponse } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { etcdRevision, kvdRevision } from '../services/identity.js';
-import { leaseIdOf } from '../services/lease-ids.js';
+import { etcdRevision, leaseIdOf } from '../services/identity.js';
 import { status } from '../services/status.js';
-import { isOneKey, rangeOf } from './ranges.js';
-import { type At, type Found, readKey, readRange } from './reads.js';
+import { isOneKey, NO_BYTES, rangeOf } from './ranges.js';
+import { type Found, readKey, readRange } from './reads.js';
 
 const ORDER = { none: 0, ascending: 1, descending: 2 } as const;
 const TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } as const;
-
-const NO_VALUE = Buffer.alloc(0);
 
 /** @throws StatusError */
 export function checkRange(request: RangeRequest): void {
@@ -21,25 +18,23 @@ export function checkRange(request: RangeRequest): void {
     throw status('invalidSort');
 }
 
-/** The state that the request asks for. */
-export function stateOf({ revision, serializable }: RangeRequest): At {
-  return {
-    revision: revision > 0 ? kvdRevision(revision) : null,
-    consistency: serializable ? 'stale' : 'linearizable',
-  };
-}
-
-/** Reads what the request asks for, from the state `at`. */
-export async function findRange(caller: Caller, request: RangeRequest, at: At): Promise<Found> {
+/** Reads what the request asks for, after the revision `at`; null: now. */
+export async function findRange(
+  caller: Caller,
+  request: RangeRequest,
+  at: Revision | null,
+  consistency?: Consistency,
+): Promise<Found> {
   if (isOneKey(request) && !hasFilters(request)) {
-    const { entry, revision } = await readKey(caller, request.key, at);
+    const { entry, revision } = await readKey(caller, request.key, at, consistency);
     return {
       entries: entry === null || request.count_only ? [] : [entry],
       count: entry === null ? 0 : 1,
       revision,
     };
   }
-  const readsAll = !isInKeyOrder(request) || hasFilters(request);
+  // kvd reads in the order of keys only.
+  const readsAll = request.sort_target !== TARGET.key || hasFilters(request);
   const found = await readRange(
     caller,
     {
@@ -50,6 +45,7 @@ export async function findRange(caller: Caller, request: RangeRequest, at: At): 
       reverse: !readsAll && request.sort_order === ORDER.descending,
     },
     at,
+    consistency,
   );
   return readsAll ? { ...found, entries: arrange(found.entries, request) } : found;
 }
@@ -76,17 +72,12 @@ export function rangeResponse(
 export function keyValue(entry: Entry, keysOnly = false): DraftOf<typeof KeyValue> {
   return {
     key: entry.key,
-    value: keysOnly ? NO_VALUE : entry.value,
+    value: keysOnly ? NO_BYTES : entry.value,
     create_revision: etcdRevision(entry.createRevision),
     mod_revision: etcdRevision(entry.modRevision),
     version: entry.version,
     lease: leaseIdOf(entry),
   };
-}
-
-/** Can kvd read it in the order that is asked for? */
-function isInKeyOrder({ sort_target: target }: RangeRequest): boolean {
-  return target === TARGET.key;
 }
 
 function hasFilters(request: RangeRequest): boolean {

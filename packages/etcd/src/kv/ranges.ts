@@ -8,7 +8,7 @@ export interface KeyRange {
   readonly to: Uint8Array;
 }
 
-const NO_END = Buffer.alloc(0);
+export const NO_BYTES = Buffer.alloc(0);
 /** Every token may read it. */
 export const SMALLEST_KEY = Buffer.alloc(1);
 
@@ -22,7 +22,7 @@ export function rangeOf({ key, range_end: end }: { key: Uint8Array; range_end: U
   if (key.length === 0) throw status('emptyKey');
   if (key.length > KEY_BYTES_MAX || end.length > KEY_BYTES_MAX + 1) throw status('tooLarge');
   if (end.length === 0) return rangeOfKey(key);
-  return { from: key, to: end.length === 1 && end[0] === 0 ? NO_END : end };
+  return { from: key, to: end.length === 1 && end[0] === 0 ? NO_BYTES : end };
 }
 
 export function isEmpty({ from, to }: KeyRange): boolean {

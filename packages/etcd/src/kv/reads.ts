@@ -3,6 +3,7 @@
  * answers in one message.
  */
 import {
+  type CommandResult,
   type Consistency,
   type Entry,
   NO_TOKEN,
@@ -11,17 +12,12 @@ import {
   type Response,
   type Revision,
   type ScanRequest,
+  type TokenId,
 } from '@kvd/protocol';
 import type { Asker, Caller } from '../ports.js';
 import { status, statusOf } from '../services/status.js';
 import { inTurn } from './long-answers.js';
 import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
-
-/** What to read. With `revision` null, the present state. Revision 0 is the state before the first change. */
-export interface At {
-  readonly revision: Revision | null;
-  readonly consistency: Consistency;
-}
 
 export interface Found {
   readonly entries: readonly Entry[];
@@ -31,101 +27,85 @@ export interface Found {
   readonly revision: Revision;
 }
 
-export interface RangeQuery extends KeyRange {
-  /** 0: all. */
-  readonly limit: number;
-  readonly keysOnly: boolean;
-  readonly countOnly: boolean;
-  readonly reverse: boolean;
-}
+/** `limit` 0, as without one: all. */
+type RangeQuery = KeyRange & Partial<Pick<ScanRequest, 'limit' | 'keysOnly' | 'countOnly' | 'reverse'>>;
+/** Requests without their time-out, which is the caller's. */
+type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
+export type Success<Type> = Extract<Response | CommandResult, { type: Type }>;
 
-type Success<Type> = Extract<Response, { type: Type }>;
+const WHOLE = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
+
+/** The response, or the result of the command in it. @throws StatusError when it is an error */
+export function successOf<Type>(response: Response, type: Type, token: TokenId): Success<Type> {
+  const answer = response.type === 'result' ? response.result : response;
+  if (answer.type === type) return answer as Success<Type>;
+  if (answer.type === 'error') throw statusOf(answer, token);
+  throw new Error(`a request was answered with "${answer.type}", not "${String(type)}"`);
+}
 
 /** Sends a read. @throws StatusError */
 export async function read<Type extends Response['type']>(
-  { asker, token }: Caller,
-  request: Request,
+  { asker, token, timeoutMs }: Caller,
+  request: Untimed<Request>,
   type: Type,
 ): Promise<Success<Type>> {
-  const response = await asker.request(request);
-  if (response.type === type) return response as Success<Type>;
-  if (response.type === 'error') throw statusOf(response.code, response.message, token);
-  throw new Error(`a read was answered with "${response.type}", not "${type}"`);
+  return successOf(await asker.request({ timeoutMs, ...request }), type, token);
 }
 
 /**
  * Reads something that never changes, such as a past revision. The state of this replica will do if it is new
  * enough. Otherwise this waits until it is.
  */
-async function readPast<Type extends Response['type']>(
+function readPast<Type extends Response['type']>(
   caller: Caller,
-  request: Exclude<Request, { type: 'mutate' | 'members' | 'now' }>,
+  request: Untimed<Extract<Request, { type: 'get' | 'scan' }>>,
   type: Type,
 ): Promise<Success<Type>> {
-  const response = await caller.asker.request({ ...request, consistency: 'stale' });
-  if (response.type === type) return response as Success<Type>;
-  return read(caller, { ...request, consistency: 'linearizable' }, type);
+  return read(caller, { ...request, consistency: 'stale' }, type).catch(() =>
+    read(caller, { ...request, consistency: 'linearizable' }, type),
+  );
 }
 
-/** Reads one key. */
+/** Reads one key after a revision; null: now. Revision 0 is the state before the first change. */
 export async function readKey(
   caller: Caller,
   key: Uint8Array,
-  { revision, consistency }: At,
+  revision: Revision | null,
+  consistency: Consistency = 'linearizable',
 ): Promise<{ readonly entry: Entry | null; readonly revision: Revision }> {
-  const { timeoutMs } = caller;
-  if (revision === null)
-    return read(caller, { type: 'get', timeoutMs, consistency, key, revision: 0 }, 'entry');
-  if (revision === 0) return readNothing(caller, key);
-  return readPast(caller, { type: 'get', timeoutMs, consistency, key, revision }, 'entry');
-}
-
-/** The state before the first change. @throws StatusError when it is compacted */
-async function readNothing(
-  caller: Caller,
-  key: Uint8Array,
-): Promise<{ readonly entry: null; readonly revision: 0 }> {
+  if (revision !== 0)
+    return (revision === null ? read : readPast)(
+      caller,
+      { type: 'get', consistency, key, revision: revision ?? 0 },
+      'entry',
+    );
   if ((await readLimits(caller, key)).compactRevision > 0) throw status('compacted');
-  return { entry: null, revision: 0 };
+  return { entry: null, revision };
 }
 
 /** The present revision, and the compacted one. To learn them, any key will do that the token may read. */
-export function readLimits(
-  caller: Caller,
-  key: Uint8Array,
-): Promise<{ readonly revision: Revision; readonly compactRevision: Revision }> {
-  const { timeoutMs } = caller;
+export function readLimits(caller: Caller, key: Uint8Array): Promise<Success<'history'>> {
   const start = { revision: 0, index: 0 };
-  const request = {
-    type: 'history',
-    timeoutMs,
-    consistency: 'linearizable',
-    ...rangeOfKey(key),
-    start,
-    limit: 1,
-  } as const;
-  return read(caller, request, 'history');
+  return read(
+    caller,
+    { type: 'history', consistency: 'linearizable', ...rangeOfKey(key), start, limit: 1 },
+    'history',
+  );
 }
 
-/** Reads a range. All pages are of one revision. */
-export async function readRange(caller: Caller, query: RangeQuery, at: At): Promise<Found> {
-  if (at.revision === 0 || isEmpty(query)) {
-    const { revision } = await readKey(caller, query.from, at);
+/** Reads a range, as readKey() does a key. All pages are of one revision. */
+export async function readRange(
+  caller: Caller,
+  query: RangeQuery,
+  at: Revision | null,
+  consistency: Consistency = 'linearizable',
+): Promise<Found> {
+  if (at === 0 || isEmpty(query)) {
+    const { revision } = await readKey(caller, query.from, at, consistency);
     return { entries: [], count: 0, revision };
   }
-  const { timeoutMs } = caller;
-  const { from, to, keysOnly, countOnly, reverse } = query;
-  const range = { from, to, reverse, limit: query.limit, revision: at.revision ?? 0 };
-  const first = {
-    type: 'scan',
-    timeoutMs,
-    consistency: at.consistency,
-    ...range,
-    keysOnly,
-    countOnly,
-  } as const;
-  const page =
-    at.revision === null ? await read(caller, first, 'page') : await readPast(caller, first, 'page');
+  const first = { type: 'scan', consistency, ...WHOLE, ...query, revision: at ?? 0 } as const;
+  const page = await (at === null ? read : readPast)(caller, first, 'page');
   const { revision, entries, count, next } = page;
   // Revision 0 would mean the present state.
   if (next === null || revision === 0) return { entries, count, revision };
@@ -133,13 +113,13 @@ export async function readRange(caller: Caller, query: RangeQuery, at: At): Prom
 }
 
 /** Reads the pages after the first one. `query` asked for the first one. */
-async function readRest(caller: Caller, query: ScanRequest, first: Success<'page'>): Promise<Found> {
+async function readRest(caller: Caller, query: Untimed<ScanRequest>, first: Success<'page'>): Promise<Found> {
   const { from, to, countOnly, reverse } = query;
   const { revision } = first;
   const { asker } = caller;
   const entries: Entry[] = [...first.entries];
   const isPage = query.limit > 0 && !countOnly && !reverse;
-  const known = isPage ? knownCount(asker, revision, query) : undefined;
+  const known = isPage ? counts.get(asker)?.get(nameOf(revision, query)) : undefined;
   let { count } = first;
   let page = first;
   while (page.next !== null) {
@@ -150,22 +130,22 @@ async function readRest(caller: Caller, query: ScanRequest, first: Success<'page
     const rest = reverse ? { from, to: page.next } : { from: page.next, to };
     const left = query.limit === 0 ? 0 : query.limit - count;
     // Once there are enough entries, the others are only counted.
-    const counts = countOnly || (query.limit > 0 && left <= 0);
-    const next = { ...query, ...rest, revision, countOnly: counts, limit: counts ? 0 : left };
+    const isCounted = countOnly || (query.limit > 0 && left <= 0);
+    const next = { ...query, ...rest, revision, countOnly: isCounted, limit: isCounted ? 0 : left };
     page = await readPast(caller, next, 'page');
     for (const entry of page.entries) entries.push(entry);
     count += page.count;
   }
   const lastKey = entries.at(-1)?.key;
+  // The next page begins with the first key that may come after this one.
   if (isPage && lastKey !== undefined && count > entries.length)
-    rememberCount(asker, revision, { lastKey, to }, count - entries.length);
+    rememberCount(asker, nameOf(revision, { from: rangeOfKey(lastKey).to, to }), count - entries.length);
   return { entries, count, revision };
 }
 
 /** The revision of the present state, as a linearizable read sees it. Every token may read this key. */
 export async function presentRevision(caller: Caller): Promise<Revision> {
-  const { revision } = await readKey(caller, SMALLEST_KEY, { revision: null, consistency: 'linearizable' });
-  return revision;
+  return (await readKey(caller, SMALLEST_KEY, null)).revision;
 }
 
 /**
@@ -174,13 +154,16 @@ export async function presentRevision(caller: Caller): Promise<Revision> {
  * @throws StatusError
  */
 export async function checkReadable(caller: Caller, ranges: readonly KeyRange[]): Promise<void> {
-  const { token, timeoutMs } = caller;
-  if (token === NO_TOKEN) return;
-  const first = { limit: 1, keysOnly: true, countOnly: false, reverse: false, revision: 0 } as const;
-  for (const { from, to } of ranges.filter((range) => !isEmpty(range))) {
-    const request = { type: 'scan', timeoutMs, consistency: 'stale', from, to, ...first } as const;
-    await readPast(caller, request, 'page');
-  }
+  if (caller.token === NO_TOKEN) return;
+  const first = {
+    type: 'scan',
+    consistency: 'stale',
+    ...WHOLE,
+    limit: 1,
+    keysOnly: true,
+    revision: 0,
+  } as const;
+  for (const range of ranges) if (!isEmpty(range)) await readPast(caller, { ...first, ...range }, 'page');
 }
 
 /**
@@ -192,22 +175,10 @@ const REMEMBERED_MAX = 256;
 /** Askers belong to one replica, so counts of several clusters in one process do not mix. */
 const counts = new WeakMap<Asker, Map<string, number>>();
 
-/** The number of keys that the range had at this revision; undefined: not known. */
-function knownCount(asker: Asker, revision: Revision, range: KeyRange): number | undefined {
-  return counts.get(asker)?.get(nameOf(revision, range));
-}
-
-/** To be called when a page ends with this key, and `count` keys follow up to `to`. */
-function rememberCount(
-  asker: Asker,
-  revision: Revision,
-  { lastKey, to }: { readonly lastKey: Uint8Array; readonly to: Uint8Array },
-  count: number,
-): void {
+function rememberCount(asker: Asker, name: string, count: number): void {
   const known = counts.get(asker) ?? new Map<string, number>();
   counts.set(asker, known);
-  // The next page begins with the first key that may come after this one.
-  known.set(nameOf(revision, { from: rangeOfKey(lastKey).to, to }), count);
+  known.set(name, count);
   const [oldest] = known.keys();
   if (known.size > REMEMBERED_MAX && oldest !== undefined) known.delete(oldest);
 }

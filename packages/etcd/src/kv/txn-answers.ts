@@ -7,7 +7,7 @@ import type {
   RequestOp,
   ResponseOp,
   TxnResponseDraft,
-} from '../messages/kv.js';
+} from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { etcdRevision } from '../services/identity.js';
 import { arrange, findRange, keyValue, rangeResponse } from './range.js';
@@ -41,13 +41,7 @@ export interface Outcome {
   readonly past: ReadonlyMap<RangeRequest, Found>;
 }
 
-export async function answersOf(caller: Caller, outcome: Outcome): Promise<TxnResponseDraft> {
-  return new Answers(caller, outcome).ofPath(outcome.path);
-}
-
-const ALL = { limit: 0, keysOnly: false, countOnly: false, reverse: false } as const;
-
-class Answers {
+export class Answers {
   readonly #caller: Caller;
   readonly #outcome: Outcome;
   /** The ranges that were changed by the operations before the present one, and by all operations. */
@@ -60,7 +54,7 @@ class Answers {
   constructor(caller: Caller, outcome: Outcome) {
     this.#caller = caller;
     this.#outcome = outcome;
-    this.#changes = outcome.changed ? changesOf(outcome.path) : [];
+    this.#changes = outcome.changed ? operationsOf(outcome.path).flatMap(changeOf) : [];
   }
 
   async ofPath({ succeeded, steps }: Path): Promise<TxnResponseDraft> {
@@ -88,7 +82,7 @@ class Answers {
       this.#hasChanged = true;
       const header = this.#header();
       const { entry } = put.prev_kv ? await readKey(this.#caller, put.key, this.#at(true)) : { entry: null };
-      return { response_put: { header, prev_kv: entry === null ? null : keyValue(entry) } };
+      return { response_put: { header, prev_kv: entry && keyValue(entry) } };
     }
     const deleted = this.#outcome.deleted[this.#deletions] ?? 0;
     this.#deletions += 1;
@@ -104,24 +98,28 @@ class Answers {
    * transaction.
    */
   #header(): { readonly revision: Revision } {
-    return { revision: etcdRevision(this.#at(!this.#hasChanged).revision) };
+    return { revision: etcdRevision(this.#at(!this.#hasChanged)) };
   }
 
   #noteChange(operation: RequestOp): void {
     if (this.#outcome.changed) this.#before.push(...changeOf(operation));
   }
 
-  /** The state after the transaction, or before it. */
-  #at(isBefore: boolean): { readonly revision: Revision; readonly consistency: 'linearizable' } {
+  /** The revision after the transaction, or before it. */
+  #at(isBefore: boolean): Revision {
     const { revision, changed } = this.#outcome;
-    return { revision: isBefore && changed ? revision - 1 : revision, consistency: 'linearizable' };
+    return isBefore && changed ? revision - 1 : revision;
   }
 
   /** The entries that a deletion removed, without those that an earlier one had removed. */
   async #previousOf(deletion: DeleteRangeRequest): Promise<readonly Entry[]> {
-    const range = rangeOf(deletion);
-    const { entries } = await readRange(this.#caller, { ...range, ...ALL }, this.#at(true));
-    return entries.filter(({ key }) => !this.#before.some((each) => holds(each, key)));
+    const { entries } = await readRange(this.#caller, rangeOf(deletion), this.#at(true));
+    return entries.filter((entry) => !this.#isChanged(entry));
+  }
+
+  /** Has an operation before the present one changed this key? */
+  #isChanged({ key }: Entry): boolean {
+    return this.#before.some((each) => holds(each, key));
   }
 
   /** Reads a range as it was between the operations before this one and those after it. */
@@ -132,12 +130,11 @@ class Answers {
     const earlier = this.#before.some((each) => overlap(each, range));
     const later = this.#changes.slice(this.#before.length).some((each) => overlap(each, range));
     if (!earlier || !later) return findRange(this.#caller, request, this.#at(!earlier));
-    const isChanged = ({ key }: Entry): boolean => this.#before.some((each) => holds(each, key));
-    const before = await readRange(this.#caller, { ...range, ...ALL }, this.#at(true));
-    const after = await readRange(this.#caller, { ...range, ...ALL }, this.#at(false));
+    const before = await readRange(this.#caller, range, this.#at(true));
+    const after = await readRange(this.#caller, range, this.#at(false));
     const entries = [
-      ...before.entries.filter((entry) => !isChanged(entry)),
-      ...after.entries.filter(isChanged),
+      ...before.entries.filter((entry) => !this.#isChanged(entry)),
+      ...after.entries.filter((entry) => this.#isChanged(entry)),
     ];
     const sorted = entries.toSorted((a, b) => Buffer.compare(a.key, b.key));
     return { entries: arrange(sorted, request), count: sorted.length, revision: this.#outcome.revision };
@@ -150,10 +147,9 @@ function isQuick({ operation, inner }: Step): boolean {
   return range === null || isOneKey(range);
 }
 
-function changesOf({ steps }: Path): readonly KeyRange[] {
-  return steps.flatMap(({ operation, inner }) =>
-    inner === undefined ? changeOf(operation) : changesOf(inner),
-  );
+/** The operations that were done, without the transactions around them. */
+export function operationsOf({ steps }: Path): readonly RequestOp[] {
+  return steps.flatMap(({ operation, inner }) => (inner === undefined ? [operation] : operationsOf(inner)));
 }
 
 function changeOf({ request_put: put, request_delete_range: deletion }: RequestOp): readonly KeyRange[] {

@@ -5,10 +5,23 @@
  *     reads only           all is read as of one revision; no command
  *     writes               conditions and writes become one command; then the reads
  *     contains others, or  the conditions are judged as of a revision, and the writes become one command, on
- *     keeps old values,    condition that nothing has changed of what was read. Else it begins anew.
- *     or reads the past    So a revision that cannot be read is known before anything is written.
+ *     reads the past       condition that nothing has changed of what was read. Else it begins anew.
+ *                          So a revision that cannot be read is known before anything is written.
+ *
+ * Below ETCD_LEVEL, a put that keeps a value or a lease takes the last way, too, and so needs the right to read.
  */
-import { rangeOfKey, type Revision, type TxnOperation, type TxnOperationResult } from '@kvd/protocol';
+import {
+  type Compare as KvdCompare,
+  type Entry,
+  ETCD_LEVEL,
+  KEY_BYTES_MAX,
+  type RangeCompare,
+  rangeOfKey,
+  type Revision,
+  type TxnOperation,
+  type TxnOperationResult,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
 import type {
   Compare,
   PutRequest,
@@ -16,25 +29,23 @@ import type {
   RequestOp,
   TxnRequest,
   TxnResponseDraft,
-} from '../messages/kv.js';
+} from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { type Headers, kvdRevision } from '../services/identity.js';
+import { kvdRevision, leaseNumberOf } from '../services/identity.js';
 import { status } from '../services/status.js';
-import { type Guards, guardsOf, holdsFor } from './compares.js';
-import { checkPut, keepsSomething } from './put.js';
+import { guardsOf, holdsFor } from './compares.js';
 import { checkRange, findRange } from './range.js';
 import { holds, isEmpty, isOneKey, type KeyRange, rangeOf, without } from './ranges.js';
 import { checkReadable, type Found, presentRevision, readKey, readRange } from './reads.js';
-import { answersOf, type Outcome, type Path, type Step } from './txn-answers.js';
-import { change, readAfterChange } from './writes.js';
-import { leaseNumberOf } from '../services/lease-ids.js';
+import { Answers, operationsOf, type Outcome, type Path, type Step } from './txn-answers.js';
+import { readAfterChange, transact } from './writes.js';
 
-export async function txn(caller: Caller, request: TxnRequest, headers: Headers): Promise<TxnResponseDraft> {
+export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
   checkTxn(request);
   const done = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
-  const reading = answersOf(caller, done);
+  const reading = new Answers(caller, done).ofPath(done.path);
   const answers = await (done.changed ? readAfterChange(reading) : reading);
-  return { ...answers, header: headers.at(done.revision) };
+  return { ...answers, header: caller.headers.at(done.revision) };
 }
 
 function isReadOnly({ success, failure }: TxnRequest): boolean {
@@ -53,19 +64,24 @@ async function readOnly(caller: Caller, request: TxnRequest): Promise<Outcome> {
 async function write(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const operations = [...request.success, ...request.failure];
   await checkReadable(caller, toldBy(operations));
+  const needsPlan = ({ request_txn: inner, request_put: put, request_range: range }: RequestOp): boolean =>
+    inner !== null || (put !== null && readsToKeep(caller, put)) || (range !== null && range.revision !== 0);
   return operations.some(needsPlan) ? writeAsPlanned(caller, request) : writeAtOnce(caller, request);
 }
 
-/** True if the operation depends on what a read finds. */
-function needsPlan({ request_txn: inner, request_put: put, request_range: range }: RequestOp): boolean {
-  return inner !== null || (put !== null && keepsSomething(put)) || (range !== null && range.revision !== 0);
+export function keepsSomething(put: PutRequest): boolean {
+  return put.ignore_value || put.ignore_lease;
+}
+
+/** True if the put keeps something of its key, and not all members can do that by themselves. */
+function readsToKeep({ ports }: Caller, put: PutRequest): boolean {
+  return keepsSomething(put) && ports.replica.status().level < ETCD_LEVEL;
 }
 
 async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const success = writesOf(request.success);
   const failure = writesOf(request.failure);
-  const command = { type: 'txn', success: success.operations, failure: failure.operations } as const;
-  const result = await change(caller, { ...command, ...withoutNone(guardsOf(request.compare)) }, 'txn');
+  const result = await transact(caller, guardsOf(request.compare), success.operations, failure.operations);
   const steps = (result.succeeded ? request.success : request.failure).map((operation) => ({ operation }));
   const writes = result.succeeded ? success : failure;
   return {
@@ -80,25 +96,13 @@ async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome
 async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const endMs = performance.now() + caller.timeoutMs;
   while (performance.now() < endMs) {
-    const revision = await presentRevision(caller);
-    const judge = new Judge(caller, revision);
+    const judge = new Judge(caller, await presentRevision(caller));
     const path = await judge.pathOf(request);
     const writes = writesOf(operationsOf(path), judge.kept);
-    const command = { type: 'txn', success: writes.operations, failure: [] } as const;
-    const result = await change(caller, { ...command, ...withoutNone(judge.guards) }, 'txn');
-    const { revision: at, results } = result;
-    if (result.succeeded) return { path, revision: at, past: judge.past, ...writes.outcomeOf(results) };
+    const { succeeded, revision, results } = await transact(caller, judge, writes.operations);
+    if (succeeded) return { path, revision, past: judge.past, ...writes.outcomeOf(results) };
   }
   throw status('timedOut');
-}
-
-/** The field `ranges` needs a level that not all members may have, so it is left out where it is not needed. */
-function withoutNone({ compares, ranges }: Guards): Partial<Guards> & Pick<Guards, 'compares'> {
-  return ranges.length === 0 ? { compares } : { compares, ranges };
-}
-
-export function operationsOf({ steps }: Path): readonly RequestOp[] {
-  return steps.flatMap(({ operation, inner }) => (inner === undefined ? [operation] : operationsOf(inner)));
 }
 
 /** The ranges of which the answers to these operations show the keys. */
@@ -117,22 +121,16 @@ function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
 class Judge {
   readonly #caller: Caller;
   readonly #revision: Revision;
-  readonly #guards: Guards[] = [];
-  /** For puts that keep the old value or lease: what was found, by key. */
-  readonly kept = new Map<string, Uint8Array>();
+  readonly compares: KvdCompare[] = [];
+  readonly ranges: RangeCompare[] = [];
+  /** The values that were read for puts that keep something. */
+  readonly kept = new Map<PutRequest, Uint8Array>();
   /** The answers that show past revisions. */
   readonly past = new Map<RangeRequest, Found>();
 
   constructor(caller: Caller, revision: Revision) {
     this.#caller = caller;
     this.#revision = revision;
-  }
-
-  get guards(): Guards {
-    return {
-      compares: this.#guards.flatMap(({ compares }) => compares),
-      ranges: this.#guards.flatMap(({ ranges }) => ranges),
-    };
   }
 
   /** Finds the branches to take. All conditions are about the state before the transaction. */
@@ -147,29 +145,23 @@ class Judge {
     for (const operation of succeeded ? request.success : request.failure) {
       const { request_txn: txnWithin, request_put: put, request_range: range } = operation;
       if (range !== null && range.revision !== 0) this.past.set(range, await this.#readPast(range));
-      if (put !== null && keepsSomething(put)) await this.#keep(put.key);
+      if (put !== null && readsToKeep(this.#caller, put)) await this.#keep(put);
       steps.push(txnWithin === null ? { operation } : { operation, inner: await this.pathOf(txnWithin) });
     }
     return { succeeded, steps };
   }
 
   async #holds(compare: Compare): Promise<boolean> {
-    const at = { revision: this.#revision, consistency: 'linearizable' } as const;
     if (isOneKey(compare)) {
-      const { entry } = await readKey(this.#caller, compare.key, at);
-      this.#guardKey(compare.key, entry?.modRevision ?? 0);
+      const entry = await this.#readKey(compare.key);
       return holdsFor(compare, entry === null ? [] : [entry]);
     }
     const range = rangeOf(compare);
-    const all = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
-    const { entries, count } = await readRange(this.#caller, { ...range, ...all }, at);
-    this.#guards.push({
-      compares: [],
-      ranges: [
-        { ...range, target: 'count', comparison: '=', number: count },
-        { ...range, target: 'mod-revision', comparison: '<', number: this.#revision + 1 },
-      ],
-    });
+    const { entries, count } = await readRange(this.#caller, range, this.#revision);
+    this.ranges.push(
+      { ...range, target: 'count', comparison: '=', number: count },
+      { ...range, target: 'mod-revision', comparison: '<', number: this.#revision + 1 },
+    );
     return holdsFor(compare, entries);
   }
 
@@ -177,19 +169,19 @@ class Judge {
     const revision = kvdRevision(range.revision);
     if (revision < 0) throw status('compacted');
     if (revision > this.#revision) throw status('futureRevision');
-    return findRange(this.#caller, range, { revision, consistency: 'linearizable' });
+    return findRange(this.#caller, range, revision);
   }
 
-  async #keep(key: Uint8Array): Promise<void> {
-    const at = { revision: this.#revision, consistency: 'linearizable' } as const;
-    const { entry } = await readKey(this.#caller, key, at);
+  async #keep(put: PutRequest): Promise<void> {
+    const entry = await this.#readKey(put.key);
     if (entry === null) throw status('keyNotFound');
-    this.#guardKey(key, entry.modRevision);
-    this.kept.set(Buffer.from(key).toString('latin1'), entry.value);
+    this.kept.set(put, entry.value);
   }
 
-  #guardKey(key: Uint8Array, number: Revision): void {
-    this.#guards.push({ compares: [{ key, target: 'mod-revision', comparison: '=', number }], ranges: [] });
+  async #readKey(key: Uint8Array): Promise<Entry | null> {
+    const { entry } = await readKey(this.#caller, key, this.#revision);
+    this.compares.push({ key, target: 'mod-revision', comparison: '=', number: entry?.modRevision ?? 0 });
+    return entry;
   }
 }
 
@@ -209,6 +201,14 @@ function checkTxn(txn: TxnRequest): void {
   checkOperations(txn, OPERATIONS_MAX);
   touchedBy(txn.success);
   touchedBy(txn.failure);
+}
+
+/** @throws StatusError */
+export function checkPut(request: PutRequest): void {
+  if (request.key.length === 0) throw status('emptyKey');
+  if (request.ignore_value && request.value.length > 0) throw status('valueProvided');
+  if (request.ignore_lease && request.lease !== 0) throw status('leaseProvided');
+  if (request.key.length > KEY_BYTES_MAX || request.value.length > VALUE_BYTES_MAX) throw status('tooLarge');
 }
 
 function checkOperations({ compare, success, failure }: TxnRequest, max: number): void {
@@ -264,8 +264,8 @@ interface Writes {
   };
 }
 
-/** `kept`: the values of keys that a put keeps. */
-export function writesOf(requests: readonly RequestOp[], kept?: ReadonlyMap<string, Uint8Array>): Writes {
+/** `kept`: the values that were read for puts that keep something. */
+export function writesOf(requests: readonly RequestOp[], kept?: ReadonlyMap<PutRequest, Uint8Array>): Writes {
   const operations: TxnOperation[] = [];
   /** For each operation the deletion that it belongs to; -1: it is a put. */
   const owners: number[] = [];
@@ -275,7 +275,7 @@ export function writesOf(requests: readonly RequestOp[], kept?: ReadonlyMap<stri
   const takenRanges: KeyRange[] = [];
   for (const { request_put: put, request_delete_range: deletion } of requests) {
     if (put !== null) {
-      operations.push(putOf(put, kept));
+      operations.push(putOf(put, kept?.get(put)));
       owners.push(-1);
     } else if (deletion !== null) {
       const range = rangeOf(deletion);
@@ -307,9 +307,10 @@ export function writesOf(requests: readonly RequestOp[], kept?: ReadonlyMap<stri
   };
 }
 
-function putOf(put: PutRequest, kept?: ReadonlyMap<string, Uint8Array>): TxnOperation {
-  const { key, lease } = put;
-  const value = put.ignore_value ? (kept?.get(put.key.toString('latin1')) ?? put.value) : put.value;
-  const operation = { type: 'put', key, value, lease: leaseNumberOf(lease) } as const;
-  return put.ignore_lease ? { ...operation, keepLease: true } : operation;
+function putOf(put: PutRequest, read: Uint8Array | undefined): TxnOperation {
+  const { key, value, ignore_value: keepsValue, ignore_lease: keepsLease } = put;
+  const operation = { type: 'put', key, value, lease: leaseNumberOf(put.lease) } as const;
+  if (read !== undefined)
+    return { ...operation, ...(keepsValue && { value: read }), ...(keepsLease && { keepLease: true }) };
+  return keepsSomething(put) ? { ...operation, keeps: { value: keepsValue, lease: keepsLease } } : operation;
 }

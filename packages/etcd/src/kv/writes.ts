@@ -1,12 +1,19 @@
 /** Sends changes through the replica. Each has a number, so that it is done at most once. */
-import { type Command, type CommandResult, encodeCommand, type Origin } from '@kvd/protocol';
+import {
+  type Command,
+  type CommandResult,
+  encodeCommand,
+  type Origin,
+  type TxnOperation,
+} from '@kvd/protocol';
 import type { Caller } from '../ports.js';
-import { status, statusOf } from '../services/status.js';
+import { status } from '../services/status.js';
+import type { Guards } from './compares.js';
+import { successOf, type Success } from './reads.js';
 
 type WithOrigin = Extract<Command, { readonly origin: Origin }>;
 /** A change without its number. */
 export type Change = WithOrigin extends infer C ? (C extends WithOrigin ? Omit<C, 'origin'> : never) : never;
-type Success<Type> = Extract<CommandResult, { type: Type }>;
 
 /** Does a change. @throws StatusError; when it says "request timed out", the change may have been done */
 export async function change<Type extends CommandResult['type']>(
@@ -17,10 +24,21 @@ export async function change<Type extends CommandResult['type']>(
   const response = await asker.session.mutate(timeoutMs, (origin) =>
     encodeCommand({ ...command, origin } as WithOrigin),
   );
-  const result = response.type === 'result' ? response.result : response;
-  if (result.type === type) return result as Success<Type>;
-  if (result.type === 'error') throw statusOf(result.code, result.message, token);
-  throw new Error(`a change was answered with "${result.type}", not "${type}"`);
+  return successOf(response, type, token);
+}
+
+/** The field `ranges` needs a level that not all members may have, so it is left out where it is not needed. */
+export function transact(
+  caller: Caller,
+  { compares, ranges = [] }: Pick<Guards, 'compares'> & Partial<Guards>,
+  success: readonly TxnOperation[],
+  failure: readonly TxnOperation[] = [],
+): Promise<Success<'txn'>> {
+  return change(
+    caller,
+    { type: 'txn', compares, success, failure, ...(ranges.length > 0 && { ranges }) },
+    'txn',
+  );
 }
 
 /**
@@ -42,8 +60,5 @@ export async function repeatable<Type extends CommandResult['type']>(
   type: Type,
 ): Promise<Success<Type>> {
   const response = await asker.request({ type: 'mutate', timeoutMs, command: encodeCommand(command) });
-  const result = response.type === 'result' ? response.result : response;
-  if (result.type === type) return result as Success<Type>;
-  if (result.type === 'error') throw statusOf(result.code, result.message, token);
-  throw new Error(`a command was answered with "${result.type}", not "${type}"`);
+  return successOf(response, type, token);
 }

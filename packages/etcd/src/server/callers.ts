@@ -2,52 +2,54 @@
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Socket } from 'node:net';
 import type { Caller, EtcdPorts } from '../ports.js';
-import type { Method } from '../services/method.js';
-import { CODE, status, StatusError, statusOf } from '../services/status.js';
+import { Headers } from '../services/identity.js';
+import { CODE, isStatus, StatusError, statusOf } from '../services/status.js';
 
 /** As long as etcd waits by default. */
 const TIMEOUT_MS = 7_000;
 
-const PERMISSION_DENIED = status('permissionDenied').message;
-
 /** What the headers of a call say, in gRPC and in JSON alike. */
-export interface Shown {
+interface Shown extends Pick<Caller, 'needsLeader' | 'isGone' | 'whenGone' | 'hasRoom' | 'whenRoom'> {
   /** Set by etcd's clients to what Authenticate gave them. */
-  readonly token: string | undefined;
+  readonly token?: string | undefined;
   readonly authorization: string | undefined;
-  readonly timeoutMs: number | undefined;
-  readonly whenGone: Caller['whenGone'];
-  readonly hasRoom: Caller['hasRoom'];
-  readonly whenRoom: Caller['whenRoom'];
+  readonly timeoutMs?: number | undefined;
 }
 
-type CallerPorts = Pick<EtcdPorts, 'askerOf' | 'logins' | 'proofOf' | 'refusalOf' | 'onKnown' | 'onRefused'>;
+/** To be called with every error that a client gets, so that refusals are logged. */
+export function noteRefusal(
+  ports: EtcdPorts,
+  { remoteAddress = '' }: Pick<Socket, 'remoteAddress'>,
+  method: string,
+  error: StatusError,
+): void {
+  if (error.refusal !== null)
+    ports.onRefused(remoteAddress, method, error.refusal, isStatus(error, 'permissionDenied'));
+}
 
 export class Callers {
-  readonly #ports: CallerPorts;
+  readonly #ports: EtcdPorts;
+  readonly #headers: Headers;
   readonly #known = new WeakMap<Socket, TokenId>();
 
-  constructor(ports: CallerPorts) {
+  constructor(ports: EtcdPorts) {
     this.#ports = ports;
+    this.#headers = new Headers(ports.replica);
   }
 
   /**
-   * Why the client may not call this method, as far as the token alone tells. Null: it may. A promise only if
+   * Why the client may not make calls that are not for all, as far as the token alone tells. Null: it may. A promise only if
    * the answer takes time. It is asked before anything of the message is read, so that strangers cannot make
    * this process keep it.
    */
-  refusalOf(socket: Socket, { isForAll }: Method, token: TokenId): Promise<StatusError | null> | null {
-    return isForAll ? null : this.judge(socket, token);
-  }
-
-  judge(socket: Socket, token: TokenId): Promise<StatusError | null> | null {
+  refusalOf(socket: Socket, token: TokenId): Promise<StatusError | null> | null {
     const judged = this.#ports.refusalOf(token);
     if (judged === null) {
       this.#know(socket, token);
       return null;
     }
     return judged.then((refusal) => {
-      if (refusal !== null) return statusOf(refusal.code, refusal.message, token);
+      if (refusal !== null) return statusOf(refusal, token);
       this.#know(socket, token);
       return null;
     });
@@ -57,13 +59,6 @@ export class Callers {
     if (this.#known.get(socket) === token) return;
     this.#known.set(socket, token);
     this.#ports.onKnown(socket, token);
-  }
-
-  /** To be called with every error that a client gets, so that refusals are logged. */
-  note(remoteAddress: string, method: string, error: StatusError): void {
-    const { refusal, message } = error;
-    if (refusal === null) return;
-    this.#ports.onRefused(remoteAddress, method, refusal, message === PERMISSION_DENIED);
   }
 
   /**
@@ -81,11 +76,15 @@ export class Callers {
 
   #callerWith(token: TokenId, socket: Socket, shown: Shown): Caller {
     return {
+      ports: this.#ports,
+      headers: this.#headers,
       token,
       asker: this.#ports.askerOf(token),
       remoteAddress: socket.remoteAddress ?? '',
       connection: socket,
       timeoutMs: Math.min(shown.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
+      needsLeader: shown.needsLeader,
+      isGone: shown.isGone,
       whenGone: shown.whenGone,
       hasRoom: shown.hasRoom,
       whenRoom: shown.whenRoom,

@@ -5,23 +5,19 @@
 import { createServer, type Server, type Socket } from 'node:net';
 import { PATIENCE, type PatienceLimits } from '../http2/patience.js';
 import type { EtcdPorts } from '../ports.js';
-import { authService } from '../services/auth-service.js';
-import { clusterService } from '../services/cluster-service.js';
-import { healthService } from '../services/health-service.js';
-import { Headers } from '../services/identity.js';
-import { kvService } from '../services/kv-service.js';
-import { leaseService } from '../services/lease-service.js';
-import { electionService, lockService } from '../services/lock-service.js';
-import { maintenanceService } from '../services/maintenance-service.js';
-import type { Method } from '../services/method.js';
-import { NOT_OFFERED } from '../services/not-offered.js';
-import { roleService } from '../services/role-service.js';
-import { userService } from '../services/user-service.js';
-import { watchService } from '../services/watch-service.js';
+import { AUTH } from '../services/auth-service.js';
+import { CLUSTER, HEALTH, MAINTENANCE } from '../services/cluster-service.js';
+import { KV } from '../services/kv-service.js';
+import { LEASES } from '../services/lease-service.js';
+import { LOCKS } from '../services/lock-service.js';
+import { WATCHES } from '../services/watch-service.js';
 import { Callers } from './callers.js';
 import { GrpcServer } from './grpc-server.js';
 import { JsonGateway } from './json-gateway.js';
+import { Supervisor } from './supervisor.js';
 import { UPLOAD_LIMITS, type UploadLimits, Uploads } from './uploads.js';
+
+const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH].flat();
 
 /** Matches a first line that is no request of HTTP/1.1. */
 const NO_REQUEST = /^[A-Z]+ [^\r\n]*(?<! HTTP\/1\.[01])\r?\n/;
@@ -54,11 +50,12 @@ export class EtcdServer {
   readonly #timer: NodeJS.Timeout;
 
   constructor(ports: EtcdPorts, limits: EtcdLimits = LIMITS) {
-    const methods = methodsOf(ports);
-    const callers = new Callers(ports);
+    const supervisor = new Supervisor(ports);
+    const methods = METHODS.map((method) => supervisor.supervise(method));
     const uploads = new Uploads(limits);
-    this.#grpc = new GrpcServer(methods, callers, uploads, limits, () => ports.replica.status().ready);
-    this.#json = new JsonGateway(methods, callers, uploads, ports);
+    const means = { ports, methods, callers: new Callers(ports), uploads };
+    this.#grpc = new GrpcServer(means, limits);
+    this.#json = new JsonGateway(means, () => supervisor.metrics());
     this.#timer = setInterval(() => {
       uploads.expire();
       this.#grpc.cutStuck();
@@ -130,22 +127,4 @@ function kindOf(first: string): 'grpc' | 'json' | 'websocket' | null {
   const end = first.indexOf('\r\n\r\n');
   if (end < 0) return first.length < HEADER_BYTES_MAX ? null : 'json';
   return WEBSOCKET.test(first.slice(0, end + 2)) ? 'websocket' : 'json';
-}
-
-function methodsOf(ports: EtcdPorts): readonly Method[] {
-  const headers = new Headers(ports.replica);
-  return [
-    ...kvService(headers),
-    ...leaseService(headers),
-    ...watchService(headers, ports),
-    ...clusterService(headers, ports),
-    ...maintenanceService(headers, ports),
-    ...authService(headers, ports),
-    ...userService(headers, ports),
-    ...roleService(headers),
-    ...lockService(headers, ports),
-    ...electionService(headers, ports),
-    ...healthService(ports.replica),
-    ...NOT_OFFERED,
-  ];
 }

@@ -3,9 +3,8 @@ import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { encodeHeaders } from '../http2/hpack.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
 import type { Caller } from '../ports.js';
-import type { Answers, Conversation, Method, StreamMethod, UnaryMethod } from '../services/method.js';
+import type { Conversation, Method, StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
-import type { Callers } from './callers.js';
 import { encodeMessage, FRAME_HEADER_BYTES, FrameReader, sealFrame } from './grpc-frames.js';
 import { Pile } from './pile.js';
 import type { StateAnswer } from './state-answers.js';
@@ -22,15 +21,8 @@ const ANSWER = [
 const HEADERS = encodeHeaders(ANSWER);
 const TRAILERS_OK = encodeHeaders([['grpc-status', '0']]);
 
-/** What every call has from its beginning. */
-export interface Call<Kind> {
-  readonly stream: Stream;
-  readonly method: Kind;
-  readonly caller: Caller;
-  /** The budget for messages that are not complete. */
-  readonly share: Share;
-  readonly callers: Callers;
-}
+/** Ends a call with an error, and logs it if it is a matter of rights. */
+type Fail = (error: unknown) => void;
 
 /** Holds a call back until it is known whether the client may make it. */
 export class Suspect implements StreamHandler {
@@ -44,15 +36,15 @@ export class Suspect implements StreamHandler {
     stream: Stream,
     share: Share,
     refusal: Promise<StatusError | null>,
+    fail: Fail,
     begin: () => Promise<StreamHandler>,
   ) {
     this.#stream = stream;
     this.#share = share;
-    this.#upload = share.begin((reason) => refuse(stream, reason));
+    this.#upload = share.begin(fail);
     this.#judged = refusal.then(async (error) => {
-      if (stream.isClosed) return;
-      if (error !== null) refuse(stream, error);
-      else this.#handOver(await begin());
+      if (error !== null) fail(error);
+      else if (!stream.isClosed) this.#handOver(await begin());
     });
   }
 
@@ -113,26 +105,26 @@ export class Page implements StreamHandler {
 /** A call with one message, and one answer. */
 export class Question implements StreamHandler {
   readonly #stream: Stream;
-  readonly #method: UnaryMethod<never, unknown>;
+  readonly #method: UnaryMethod;
   readonly #caller: Caller;
   readonly #share: Share;
-  readonly #callers: Callers;
+  readonly #fail: Fail;
   readonly #frames: FrameReader;
   /** Null as long as the message has come in one piece. */
   #upload: Upload | null = null;
   #message: Buffer | null = null;
 
-  constructor({ stream, method, caller, share, callers }: Call<UnaryMethod<never, unknown>>) {
+  constructor(stream: Stream, method: UnaryMethod, caller: Caller, share: Share, fail: Fail) {
     this.#stream = stream;
     this.#method = method;
     this.#caller = caller;
     this.#share = share;
-    this.#callers = callers;
+    this.#fail = fail;
     this.#frames = new FrameReader(messageBytesMax(method));
   }
 
   onPause(): void {
-    this.#upload ??= this.#share.begin((reason) => refuse(this.#stream, reason));
+    this.#upload ??= this.#share.begin(this.#fail);
   }
 
   onData(bytes: Buffer, isLast: boolean): number {
@@ -156,49 +148,30 @@ export class Question implements StreamHandler {
   }
 
   onEnd(): Promise<void> | undefined {
+    this.onClosed();
+    const answered = this.#answer().catch(this.#fail);
+    return this.#method.waits ? undefined : answered;
+  }
+
+  async #answer(): Promise<void> {
     const method = this.#method;
-    if (this.#upload !== null) this.#share.end(this.#upload);
-    try {
-      if (this.#message === null) throw new StatusError(CODE.internal, 'the call has no message');
-      const request = method.request.decode(this.#message);
-      const answered = method.answer(request, this.#caller).then(
-        (response) => this.#send(response),
-        (error: unknown) => this.#fail(error),
-      );
-      return method.waits ? undefined : answered;
-    } catch (error) {
-      this.#fail(error);
-      return undefined;
-    }
-  }
-
-  #send(response: unknown): void {
-    try {
-      const message = sealFrame(this.#method.response.encode(response, FRAME_HEADER_BYTES));
-      this.#stream.sendAll(HEADERS, message, TRAILERS_OK);
-    } catch (error) {
-      // An answer may be too large for one message.
-      this.#fail(error);
-    }
-  }
-
-  #fail(error: unknown): void {
-    const { token, remoteAddress } = this.#caller;
-    const reason = asStatus(error, token);
-    this.#callers.note(remoteAddress, `/${this.#method.name}`, reason);
-    refuse(this.#stream, reason);
+    if (this.#message === null) throw new StatusError(CODE.internal, 'the call has no message');
+    const response = await method.answer(this.#caller, method.request.decode(this.#message));
+    this.#stream.sendAll(
+      HEADERS,
+      sealFrame(method.response.encode(response, FRAME_HEADER_BYTES)),
+      TRAILERS_OK,
+    );
   }
 }
 
 /** A call with many messages, and many answers. */
 export class Talk implements StreamHandler {
   readonly #stream: Stream;
-  readonly #method: StreamMethod<never, unknown>;
-  readonly #caller: Caller;
+  readonly #method: StreamMethod;
   readonly #share: Share;
-  readonly #callers: Callers;
   readonly #frames: FrameReader;
-  readonly #conversation: Conversation<never>;
+  readonly #conversation: Conversation<unknown>;
   /** Messages that came while the client left its answers unread. */
   readonly #unread = new Pile();
   #isEnded = false;
@@ -206,23 +179,18 @@ export class Talk implements StreamHandler {
   #upload: Upload | null = null;
   #isOver = false;
 
-  constructor({ stream, method, caller, share, callers }: Call<StreamMethod<never, unknown>>) {
+  constructor(stream: Stream, method: StreamMethod, caller: Caller, share: Share) {
     this.#stream = stream;
     this.#method = method;
-    this.#caller = caller;
     this.#share = share;
-    this.#callers = callers;
     this.#frames = new FrameReader(messageBytesMax(method));
     stream.sendHeaders(HEADERS, false);
-    const answers: Answers<unknown> = {
-      get bufferedBytes(): number {
-        return stream.bufferedBytes;
-      },
+    this.#conversation = method.open(caller, {
+      bufferedBytes: () => stream.bufferedBytes,
       send: (response) => stream.sendData(sealFrame(method.response.encode(response, FRAME_HEADER_BYTES))),
       end: (error) => this.#end(error),
-    };
-    this.#conversation = method.open(answers, caller);
-    if (stream.isClosed) this.#conversation.onClosed();
+    });
+    if (stream.isClosed) this.#conversation.onClosed?.();
   }
 
   onData(bytes: Buffer): number {
@@ -238,13 +206,13 @@ export class Talk implements StreamHandler {
     this.#isEnded = true;
     if (this.#unread.length > 0) return;
     this.#endUpload();
-    this.#conversation.onEnd();
+    this.#conversation.onEnd?.();
   }
 
   onClosed(): void {
     this.#isOver = true;
     this.#endUpload();
-    this.#conversation.onClosed();
+    this.#conversation.onClosed?.();
   }
 
   #read(bytes: Buffer): void {
@@ -253,7 +221,7 @@ export class Talk implements StreamHandler {
       if (messages.length > 0) this.#endUpload();
       for (const message of messages) this.#conversation.onMessage(this.#method.request.decode(message));
     } catch (error) {
-      this.#end(asStatus(error, this.#caller.token));
+      this.#end(asStatus(error));
     }
   }
 
@@ -294,7 +262,6 @@ export class Talk implements StreamHandler {
     this.#frames.clear();
     this.#unread.take();
     this.#endUpload();
-    if (error !== null) this.#callers.note(this.#caller.remoteAddress, `/${this.#method.name}`, error);
     this.#stream.end(error === null ? TRAILERS_OK : trailersOf(error));
   }
 }

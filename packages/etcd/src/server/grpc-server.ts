@@ -4,35 +4,33 @@ import { Http2Connection } from '../http2/connection.js';
 import type { HeaderMap } from '../http2/hpack.js';
 import type { PatienceLimits } from '../http2/patience.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
-import type { Caller } from '../ports.js';
+import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
-import type { Callers } from './callers.js';
+import { type Callers, noteRefusal } from './callers.js';
 import { Page, Question, refuse, Suspect, Talk } from './grpc-calls.js';
 import { readTimeout } from './grpc-frames.js';
 import { stateAnswer } from './state-answers.js';
 import type { Uploads } from './uploads.js';
 
+/** What this server and the JSON gateway share. */
+export interface ServerMeans {
+  readonly ports: EtcdPorts;
+  readonly methods: readonly Method[];
+  readonly callers: Callers;
+  readonly uploads: Uploads;
+}
+
 export class GrpcServer {
+  readonly #means: ServerMeans;
   readonly #methods: ReadonlyMap<string, Method>;
-  readonly #callers: Callers;
-  readonly #uploads: Uploads;
   readonly #patience: PatienceLimits;
-  readonly #isReady: () => boolean;
   readonly #connections = new Set<Http2Connection>();
 
-  constructor(
-    methods: readonly Method[],
-    callers: Callers,
-    uploads: Uploads,
-    patience: PatienceLimits,
-    isReady: () => boolean,
-  ) {
-    this.#methods = new Map(methods.map((method) => [`/${method.name}`, method]));
-    this.#callers = callers;
-    this.#uploads = uploads;
+  constructor(means: ServerMeans, patience: PatienceLimits) {
+    this.#means = means;
+    this.#methods = new Map(means.methods.map((method) => [`/${method.name}`, method]));
     this.#patience = patience;
-    this.#isReady = isReady;
   }
 
   /** Takes over a connection, with TLS or without. */
@@ -57,52 +55,46 @@ export class GrpcServer {
   }
 
   #onStream(connection: Http2Connection, socket: Socket, stream: Stream, headers: HeaderMap): void {
+    const { ports, callers, uploads } = this.#means;
     const path = headers.get(':path') ?? '';
+    const fail = (error: unknown): void => {
+      const refusal = asStatus(error);
+      noteRefusal(ports, socket, path, refusal);
+      refuse(stream, refusal);
+    };
     try {
       const method = this.#methods.get(path);
-      const state = method === undefined ? stateAnswer(path, this.#isReady) : null;
+      const state = method === undefined ? stateAnswer(path, ports) : null;
       if (state !== null) {
         stream.handler = new Page(stream, state, headers.get(':method') === 'HEAD');
         return;
       }
       if (method === undefined) throw new StatusError(CODE.unimplemented, `unknown method ${path}`);
-      const found = this.#callers.callerOf(socket, {
+      const found = callers.callerOf(socket, {
         token: headers.get('token'),
         authorization: headers.get('authorization'),
         timeoutMs: readTimeout(headers.get('grpc-timeout')),
+        needsLeader: headers.get('hasleader') === 'true',
+        isGone: () => stream.isClosed,
         whenGone: (callback) => stream.whenClosed(callback),
         hasRoom: () => stream.hasRoom,
         whenRoom: (callback) => stream.whenRoom(callback),
       });
-      const share = method.isForAll ? this.#uploads.strangers : this.#uploads.known;
+      const share = method.isForAll ? uploads.strangers : uploads.known;
       const begin = (caller: Caller): StreamHandler => {
         if (!method.isForAll) connection.know();
         return method.kind === 'unary'
-          ? new Question({ stream, method, caller, share, callers: this.#callers })
-          : new Talk({ stream, method, caller, share, callers: this.#callers });
+          ? new Question(stream, method, caller, share, fail)
+          : new Talk(stream, method, caller, share);
       };
-      const judge = (caller: Caller) => this.#callers.refusalOf(socket, method, caller.token);
+      const judge = (caller: Caller) => (method.isForAll ? null : callers.refusalOf(socket, caller.token));
       const refusal = found instanceof Promise ? found.then(judge, asStatus) : judge(found);
       stream.handler =
-        refusal === null && !(found instanceof Promise)
-          ? begin(found)
-          : new Suspect(stream, this.#uploads.strangers, this.#noted(socket, path, refusal), async () =>
-              begin(await found),
-            );
+        refusal === null
+          ? begin(found as Caller)
+          : new Suspect(stream, uploads.strangers, refusal, fail, async () => begin(await found));
     } catch (error) {
-      const refusal = asStatus(error);
-      this.#callers.note(socket.remoteAddress ?? '', path, refusal);
-      refuse(stream, refusal);
+      fail(error);
     }
-  }
-
-  async #noted(
-    { remoteAddress = '' }: Socket,
-    path: string,
-    judged: Promise<StatusError | null> | null,
-  ): Promise<StatusError | null> {
-    const refusal = await judged;
-    if (refusal !== null) this.#callers.note(remoteAddress, path, refusal);
-    return refusal;
   }
 }

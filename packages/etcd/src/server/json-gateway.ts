@@ -9,10 +9,11 @@ import type { Duplex } from 'node:stream';
 import { KvdError } from '@kvd/protocol';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { fromJson, toJson } from '../codec/message-json.js';
-import type { Caller, EtcdPorts } from '../ports.js';
-import type { Method, StreamMethod, UnaryMethod } from '../services/method.js';
+import type { Caller } from '../ports.js';
+import type { Method, StreamMethod } from '../services/method.js';
 import { asStatus, CODE, status, StatusError } from '../services/status.js';
-import type { Callers, Shown } from './callers.js';
+import { noteRefusal } from './callers.js';
+import type { ServerMeans } from './grpc-server.js';
 import {
   errorJson,
   httpStatusOf,
@@ -24,16 +25,24 @@ import {
 import { STRANGER_BYTES_MAX } from './grpc-calls.js';
 import { Pile } from './pile.js';
 import { stateAnswer } from './state-answers.js';
-import type { Share, Uploads } from './uploads.js';
+import type { Share } from './uploads.js';
 
-/** How long a client may take to send a request, and how often that is looked at. */
-const TIMES = { headersTimeout: 10_000, requestTimeout: 60_000, connectionsCheckingInterval: 5_000 };
+/**
+ * How long a client may take to send a request or stay idle, and how often that is looked at. Load balancers keep idle
+ * connections for 60 s. If this end closed one earlier, a request on its way would fail.
+ */
+const TIMES = {
+  headersTimeout: 10_000,
+  requestTimeout: 60_000,
+  keepAliveTimeout: 75_000,
+  connectionsCheckingInterval: 5_000,
+};
 
 /** How long a client may leave answers unread. */
 const UNREAD_MS = 30_000;
 
-/** The path of older clients, which etcd serves as well. */
-const OLD_PATH = /^\/v3beta\//;
+/** The beginnings of paths of older clients, which etcd serves as well. */
+const OLD_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
 /** As etcd's gateway takes a token from pages, which cannot set other headers: `Bearer, TOKEN`. */
 const TOKEN_AS_PROTOCOL = /^Bearer, *(\S+)$/;
 
@@ -47,21 +56,15 @@ export class JsonGateway {
     maxPayload: JSON_BYTES_MAX,
   });
   readonly #methods: ReadonlyMap<string, Method>;
-  readonly #callers: Callers;
-  readonly #uploads: Uploads;
-  readonly #ports: Pick<EtcdPorts, 'admits' | 'replica' | 'log'>;
+  readonly #means: ServerMeans;
+  readonly #metrics: () => Promise<string>;
 
-  constructor(
-    methods: readonly Method[],
-    callers: Callers,
-    uploads: Uploads,
-    ports: Pick<EtcdPorts, 'admits' | 'replica' | 'log'>,
-    times = TIMES,
-  ) {
-    this.#methods = new Map(methods.flatMap((method) => method.paths.map((path) => [path, method] as const)));
-    this.#callers = callers;
-    this.#uploads = uploads;
-    this.#ports = ports;
+  constructor(means: ServerMeans, metrics: () => Promise<string>, times: Partial<typeof TIMES> = TIMES) {
+    this.#methods = new Map(
+      means.methods.filter(({ path }) => path !== '').map((method) => [method.path, method]),
+    );
+    this.#means = means;
+    this.#metrics = metrics;
     const handle = (request: IncomingMessage, response: ServerResponse): void => {
       this.#handle(request, response).catch((error: unknown) => this.#fail(response, error));
     };
@@ -79,26 +82,31 @@ export class JsonGateway {
   }
 
   async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const { ports, uploads } = this.#means;
     const { socket } = request;
     response.setTimeout(UNREAD_MS, () => cutIfUnread(socket));
     if (!this.#isAdmitted(request, response)) return;
     const path = pathOf(request);
-    const state = stateAnswer(path, () => this.#ports.replica.status().ready);
+    const state = stateAnswer(path, ports);
     if (state !== null) {
       response.writeHead(state.httpStatus, { 'Content-Type': state.type }).end(state.body);
       return;
     }
-    if (path === '/metrics') return this.#tellMetrics(request, response);
+    if (path === '/metrics') {
+      await this.#callerOf(request, response);
+      const page = await this.#metrics();
+      response.writeHead(200, { 'Content-Type': 'text/plain; version=0.0.4' }).end(page);
+      return;
+    }
     const method = this.#methodAt(path);
     if (request.method !== 'POST') throw new StatusError(CODE.unimplemented, `${path} takes POST only`);
-    const caller = await this.#callerOf(request, request.headers.authorization, response);
-    const refusal = await this.#callers.refusalOf(request.socket, method, caller.token);
-    if (refusal !== null) throw refusal;
+    const caller = await this.#callerOf(request, response, method.isForAll);
     const messages = method.isForAll
-      ? await readMessages(request, this.#uploads.strangers, STRANGER_BYTES_MAX)
-      : await readMessages(request, this.#uploads.known, JSON_BYTES_MAX);
-    if (method.kind === 'unary') await answerOnce(response, method, messages[0] ?? {}, caller);
-    else converse(response, method, messages, caller, this.#callers);
+      ? await readMessages(request, uploads.strangers, STRANGER_BYTES_MAX)
+      : await readMessages(request, uploads.known, JSON_BYTES_MAX);
+    if (method.kind === 'stream') return converse(response, method, messages, caller);
+    const answer = await method.answer(caller, fromJson(method.request, messages[0] ?? {}));
+    send(response, 200, toJson(method.response, answer));
   }
 
   async #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> {
@@ -112,17 +120,13 @@ export class JsonGateway {
       const path = pathOf(request);
       const method = this.#methodAt(path);
       if (method.kind === 'unary') throw new StatusError(CODE.unimplemented, `${path} takes POST only`);
-      const { authorization, 'sec-websocket-protocol': protocol = '' } = request.headers;
-      const token = TOKEN_AS_PROTOCOL.exec(protocol)?.[1];
-      const shown = token === undefined ? authorization : `Bearer ${token}`;
-      const caller = await this.#callerOf(request, shown, socket);
-      const refusal = await this.#callers.refusalOf(request.socket, method, caller.token);
-      if (refusal !== null) throw refusal;
+      const token = TOKEN_AS_PROTOCOL.exec(request.headers['sec-websocket-protocol'] ?? '')?.[1];
+      const caller = await this.#callerOf(request, socket, method.isForAll, token && `Bearer ${token}`);
       if (socket.destroyed) return;
       response.detachSocket(request.socket);
       this.#sockets.handleUpgrade(request, socket, head, (opened) => {
         request.socket.setTimeout(UNREAD_MS, () => cutIfUnread(request.socket));
-        converseOn(opened, method, caller, this.#callers);
+        converseOn(opened, method, caller);
       });
     } catch (error) {
       this.#fail(response, error);
@@ -136,16 +140,18 @@ export class JsonGateway {
     return method;
   }
 
-  /** The call is over when `way` is closed. @throws StatusError */
-  #callerOf(
-    { socket }: IncomingMessage,
-    authorization: Shown['authorization'],
+  /** The call is over when `way` is closed. @throws StatusError when the client may not make it */
+  async #callerOf(
+    { socket, headers }: IncomingMessage,
     way: Duplex | ServerResponse,
-  ): Caller | Promise<Caller> {
-    return this.#callers.callerOf(socket, {
-      token: undefined,
+    isForAll = false,
+    authorization = headers.authorization,
+  ): Promise<Caller> {
+    const { callers } = this.#means;
+    const caller = await callers.callerOf(socket, {
       authorization,
-      timeoutMs: undefined,
+      needsLeader: headers['grpc-metadata-hasleader'] === 'true',
+      isGone: () => way.destroyed,
       whenGone: (callback) => {
         if (way.destroyed) callback();
         else way.once('close', callback);
@@ -155,12 +161,15 @@ export class JsonGateway {
       hasRoom: () => true,
       whenRoom: (callback) => callback(),
     });
+    const refusal = isForAll ? null : await callers.refusalOf(socket, caller.token);
+    if (refusal !== null) throw refusal;
+    return caller;
   }
 
   /** @throws StatusError with kvd's own words, which say what to do */
   #isAdmitted(request: IncomingMessage, response: ServerResponse): boolean {
     try {
-      return this.#ports.admits(request, response);
+      return this.#means.ports.admits(request, response);
     } catch (error) {
       if (error instanceof KvdError)
         throw new StatusError(CODE.permissionDenied, error.message, error.message);
@@ -168,20 +177,12 @@ export class JsonGateway {
     }
   }
 
-  /** @throws StatusError */
-  async #tellMetrics(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const { token } = await this.#callerOf(request, request.headers.authorization, response);
-    const refusal = await this.#callers.judge(request.socket, token);
-    if (refusal !== null) throw refusal;
-    response.writeHead(200, { 'Content-Type': 'text/plain; version=0.0.4' }).end(metricsNow());
-  }
-
   #fail(response: ServerResponse, thrown: unknown): void {
     const error = asStatus(thrown);
-    const { socket } = response.req;
-    this.#callers.note(socket.remoteAddress ?? '', pathOf(response.req), error);
+    const { ports } = this.#means;
+    noteRefusal(ports, response.req.socket, pathOf(response.req), error);
     if (error.code === CODE.internal)
-      this.#ports.log('error', 'etcd-request-failed', { reason: error.message, stack: error.stack });
+      ports.log('error', 'etcd-request-failed', { reason: error.message, stack: error.stack });
     if (response.headersSent) response.destroy();
     else send(response, httpStatusOf(error), errorJson(error));
   }
@@ -194,16 +195,6 @@ function cutIfUnread(socket: Socket): void {
 
 function pathOf({ url = '' }: IncomingMessage): string {
   return url.replace(/\?.*$/s, '');
-}
-
-/** What `etcdctl check datascale` looks at. */
-function metricsNow(): string {
-  return [
-    '# HELP process_resident_memory_bytes Memory of this process. The port of kvd itself has all metrics',
-    '# TYPE process_resident_memory_bytes gauge',
-    `process_resident_memory_bytes ${process.memoryUsage.rss()}`,
-    '',
-  ].join('\n');
 }
 
 function send(response: ServerResponse, httpStatus: number, json: object): void {
@@ -238,51 +229,30 @@ async function readMessages(
   }
 }
 
-async function answerOnce(
-  response: ServerResponse,
-  method: UnaryMethod<never, unknown>,
-  message: unknown,
-  caller: Caller,
-): Promise<void> {
-  try {
-    const request = fromJson(method.request, message) as never;
-    send(response, 200, toJson(method.response, await method.answer(request, caller)));
-  } catch (error) {
-    throw asStatus(error, caller.token);
-  }
-}
-
 function converse(
   response: ServerResponse,
-  method: StreamMethod<never, unknown>,
+  method: StreamMethod,
   messages: readonly unknown[],
   caller: Caller,
-  callers: Callers,
 ): void {
-  const requests = messages.map((message) => fromJson(method.request, message) as never);
-  const conversation = method.open(
-    {
-      get bufferedBytes(): number {
-        return response.writableLength;
-      },
-      send: (answer) => {
-        if (response.destroyed || response.writableEnded) return;
-        if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/json' });
-        response.write(`${streamAnswer(method, answer)}\n`);
-      },
-      end: (error) => {
-        if (error !== null) callers.note(caller.remoteAddress, `/${method.name}`, error);
-        if (response.destroyed || response.writableEnded) return;
-        if (error === null) response.end();
-        else if (response.headersSent) response.end(`${streamError(error)}\n`);
-        else send(response, httpStatusOf(error), errorJson(error));
-      },
+  const requests = messages.map((message) => fromJson(method.request, message));
+  const conversation = method.open(caller, {
+    bufferedBytes: () => response.writableLength,
+    send: (answer) => {
+      if (response.destroyed || response.writableEnded) return;
+      if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/json' });
+      response.write(`${streamAnswer(method, answer)}\n`);
     },
-    caller,
-  );
-  response.once('close', () => conversation.onClosed());
+    end: (error) => {
+      if (response.destroyed || response.writableEnded) return;
+      if (error === null) response.end();
+      else if (response.headersSent) response.end(`${streamError(error)}\n`);
+      else send(response, httpStatusOf(error), errorJson(error));
+    },
+  });
+  response.once('close', () => conversation.onClosed?.());
   for (const request of requests) conversation.onMessage(request);
-  conversation.onEnd();
+  conversation.onEnd?.();
 }
 
 /* Carries a call with many messages over a WebSocket: each message of it, and each answer, is a text in JSON. */
@@ -290,36 +260,23 @@ function converse(
 /** While more is unread, the client is not listened to. */
 const UNREAD_BYTES_MAX = 1024 * 1024;
 
-function converseOn(
-  socket: WebSocket,
-  method: StreamMethod<never, unknown>,
-  caller: Caller,
-  callers: Callers,
-): void {
+function converseOn(socket: WebSocket, method: StreamMethod, caller: Caller): void {
   const end = (error: StatusError | null): void => {
-    if (error !== null) {
-      callers.note(caller.remoteAddress, `/${method.name}`, error);
-      socket.send(streamError(error));
-    }
+    if (error !== null) socket.send(streamError(error));
     socket.close();
   };
   const onSent = (): void => {
     if (socket.isPaused && socket.bufferedAmount <= UNREAD_BYTES_MAX / 2) socket.resume();
   };
-  const conversation = method.open(
-    {
-      get bufferedBytes(): number {
-        return socket.bufferedAmount;
-      },
-      send: (answer) => socket.send(streamAnswer(method, answer), onSent),
-      end,
-    },
-    caller,
-  );
+  const conversation = method.open(caller, {
+    bufferedBytes: () => socket.bufferedAmount,
+    send: (answer) => socket.send(streamAnswer(method, answer), onSent),
+    end,
+  });
   socket.on('message', (data: Buffer) => {
     try {
       for (const message of messagesIn(data.toString()))
-        conversation.onMessage(fromJson(method.request, message) as never);
+        conversation.onMessage(fromJson(method.request, message));
     } catch (error) {
       end(asStatus(error, caller.token));
     }
@@ -327,5 +284,5 @@ function converseOn(
   });
   // The socket then closes by itself.
   socket.on('error', () => undefined);
-  socket.once('close', () => conversation.onClosed());
+  socket.once('close', () => conversation.onClosed?.());
 }

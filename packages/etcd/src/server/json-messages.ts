@@ -32,7 +32,7 @@ export function errorJson({ code, message }: StatusError): object {
 }
 
 /** One answer of a call that has many. */
-export function streamAnswer(method: StreamMethod<never, unknown>, answer: unknown): string {
+export function streamAnswer(method: StreamMethod, answer: unknown): string {
   return JSON.stringify({ result: toJson(method.response, answer) });
 }
 

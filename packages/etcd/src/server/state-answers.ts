@@ -1,5 +1,6 @@
 /** What supervisors and clients ask before anything else, by GET: is the replica well, and which etcd is it like? */
-import { ETCD_VERSION } from '../services/etcd-version.js';
+import type { EtcdPorts } from '../ports.js';
+import { ETCD_VERSION } from '../services/identity.js';
 
 export interface StateAnswer {
   readonly httpStatus: number;
@@ -8,20 +9,18 @@ export interface StateAnswer {
 }
 
 /** Null: the path is for something else. */
-export function stateAnswer(path: string, isReady: () => boolean): StateAnswer | null {
+export function stateAnswer(path: string, { replica }: EtcdPorts): StateAnswer | null {
   switch (path) {
     case '/version':
       return json(200, { etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION });
     case '/health':
-      return isReady()
+      return replica.status().ready
         ? json(200, { health: 'true', reason: '' })
         : json(503, { health: 'false', reason: 'RAFT NO LEADER' });
     case '/livez':
-      return { httpStatus: 200, type: 'text/plain', body: 'ok\n' };
+      return text(200, 'ok\n');
     case '/readyz':
-      return isReady()
-        ? { httpStatus: 200, type: 'text/plain', body: 'ok\n' }
-        : { httpStatus: 503, type: 'text/plain', body: 'no leader\n' };
+      return replica.status().ready ? text(200, 'ok\n') : text(503, 'no leader\n');
     default:
       return null;
   }
@@ -29,4 +28,8 @@ export function stateAnswer(path: string, isReady: () => boolean): StateAnswer |
 
 function json(httpStatus: number, value: object): StateAnswer {
   return { httpStatus, type: 'application/json', body: `${JSON.stringify(value)}\n` };
+}
+
+function text(httpStatus: number, body: string): StateAnswer {
+  return { httpStatus, type: 'text/plain', body };
 }

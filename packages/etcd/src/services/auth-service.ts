@@ -1,84 +1,317 @@
 /**
- * The service Auth, without its users and roles. Who logs in with the name of a token of kvd and the token as password
- * gets the token itself. With a password, it is a proof that lasts for a while.
+ * The service Auth (etcdserverpb/rpc.proto, authpb/auth.proto). Each user is a token of kvd, most with a password instead
+ * of a secret. Roles have the rights by range that kvd's tokens can have, too.
+ *
+ * Who logs in with the name of a token and the token as password gets the token itself. With a password, it is a proof
+ * that lasts for a while.
  */
-import { hasSecret, type ReportedToken, ROOT_ROLE, TOKEN_PREFIX, tokenIdOf } from '@kvd/protocol';
 import {
-  AuthenticateRequest,
-  AuthenticateResponse,
-  AuthStatusResponse,
-  Empty,
-  HeaderResponse,
-} from '../messages/auth.js';
-import type { Caller, EtcdPorts } from '../ports.js';
-import type { Headers } from './identity.js';
-import { forAll, type Method, unaryOf } from './method.js';
-import { changeRights, readRights, userIn } from './rights-changes.js';
-import { CODE, status, StatusError } from './status.js';
-import { ROOT_USER } from './user-service.js';
+  type AuthReport,
+  certificateIdOf,
+  hasSecret,
+  NO_MORE,
+  type RangeAccess,
+  type RangeGrant,
+  type ReportedToken,
+  type Role,
+  ROOT_ROLE,
+  TOKEN_PREFIX,
+  tokenIdOf,
+} from '@kvd/protocol';
+import {
+  bool,
+  bytes,
+  define,
+  type DraftOf,
+  message,
+  messages,
+  oneOf,
+  string,
+  strings,
+  whole,
+} from '../codec/message.js';
+import { isEmpty, type KeyRange, NO_BYTES, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
+import { read } from '../kv/reads.js';
+import { type Change, change } from '../kv/writes.js';
+import { Done, Empty, response } from '../codec/kv-messages.js';
+import type { Caller } from '../ports.js';
+import { forAll, unary } from './method.js';
+import { CODE, isStatus, status, StatusError, type StatusName } from './status.js';
 
-type AuthPorts = Pick<EtcdPorts, 'askerOf' | 'hasTls' | 'logins' | 'whyRightsAreWorthless'>;
-
+const ROOT_USER = 'root';
 const NO_PASSWORD = `the user ${ROOT_USER} has no password, and without TLS nobody can show a certificate`;
+const NO_RIGHTS = { admin: false, grants: [], endsMs: 0, rate: 0 };
+/** etcd's numbers for the kinds of access are the places in this list. */
+const ACCESS: readonly RangeAccess[] = ['read', 'write-only', 'write'];
+const ALL = { permType: ACCESS.indexOf('write'), key: NO_BYTES, range_end: SMALLEST_KEY };
 
-export function authService(headers: Headers, ports: AuthPorts): readonly Method[] {
-  const method = unaryOf('etcdserverpb.Auth', '/v3/auth');
-  return [
-    method('AuthEnable', 'enable', Empty, HeaderResponse, async (_, caller) => {
-      const { enabled } = await readRights(caller, true);
-      const reason = enabled ? null : await ports.whyRightsAreWorthless();
-      if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
+const name = string(1);
+const ByName = define({ name });
+const ByRole = define({ role: string(1) });
+const Login = define({ name, password: string(2) });
+const Roles = response({ roles: strings(2) });
+const KEYS = { key: bytes(2), range_end: bytes(3) };
+const Permission = define({ permType: oneOf(1, ['READ', 'WRITE', 'READWRITE']), ...KEYS });
+
+export const AUTH = [
+  unary('etcdserverpb.Auth/AuthEnable', '/v3/auth/enable', Empty, Done, async (caller) => {
+    const { ports } = caller;
+    const { enabled } = await readRights(caller, true);
+    const reason = enabled ? null : await ports.whyRightsAreWorthless();
+    if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
+    await changeRights(caller, { type: 'auth-resume' }, (report) => {
+      const root = userIn(report, ROOT_USER);
+      if (root === undefined) return 'rootUserNotFound';
+      if (!root.rights.admin && !hasRole(root, ROOT_ROLE)) return 'rootRoleNotFound';
+      if (ports.hasTls || root.hasPassword || hasSecret(root)) return null;
+      throw new StatusError(CODE.failedPrecondition, NO_PASSWORD);
+    });
+  }),
+  unary('etcdserverpb.Auth/AuthDisable', '/v3/auth/disable', Empty, Done, (caller) =>
+    changeRights(caller, { type: 'auth-disable' }, () => null),
+  ),
+  forAll(
+    unary(
+      'etcdserverpb.Auth/AuthStatus',
+      '/v3/auth/status',
+      Empty,
+      response({ enabled: bool(2), authRevision: whole(3) }),
+      async (caller) => {
+        // After this read, the state here is as far as the leader's.
+        const { enabled } = await readRights(caller, false);
+        return { enabled, authRevision: 1 + caller.ports.rightsChanges() };
+      },
+    ),
+  ),
+  forAll(
+    unary(
+      'etcdserverpb.Auth/Authenticate',
+      '/v3/auth/authenticate',
+      Login,
+      response({ token: string(2) }),
+      async (caller, { name, password }) => {
+        const { askerOf, logins } = caller.ports;
+        const isToken = password.startsWith(TOKEN_PREFIX);
+        const id = isToken ? tokenIdOf(password) : caller.token;
+        const report = await readRights({ ...caller, token: id, asker: askerOf(id) }, false);
+        if (!report.enabled) throw status('authNotEnabled');
+        const isOwn = isToken && name !== '' && report.name === name;
+        const token = isOwn ? password : await logins.logIn(name, password, caller);
+        if (token === null) throw status('authFailed', 'no token has this name and password');
+        return { token };
+      },
+    ),
+  ),
+
+  unary(
+    'etcdserverpb.Auth/UserAdd',
+    '/v3/auth/user/add',
+    define({ name, password: string(2), options: message(3, define({ no_password: bool(1) })) }),
+    Done,
+    async (caller, { name, password: text, options }) => {
+      if (name === '') throw status('userEmpty');
+      const isNew: Check = (report) => (userIn(report, name) ? 'userExists' : null);
+      // Checked before the password is hashed, because that takes long.
+      await checkRights(caller, isNew);
+      const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
+      // It has no secret until `kvctl token rotate` makes one.
+      const token = certificateIdOf(name);
       await changeRights(
         caller,
-        (report) => {
-          const root = userIn(report, ROOT_USER);
-          if (root === undefined) return 'rootUserNotFound';
-          const isRoot = root.rights.admin || root.more?.roles.includes(ROOT_ROLE) === true;
-          if (isRoot && !ports.hasTls && !canLogIn(root))
-            throw new StatusError(CODE.failedPrecondition, NO_PASSWORD);
-          return isRoot ? null : 'rootRoleNotFound';
-        },
-        { type: 'auth-resume' },
+        { type: 'token-create', name, token, rights: NO_RIGHTS, more: NO_MORE, password },
+        isNew,
       );
-      return { header: headers.now() };
-    }),
-    method('AuthDisable', 'disable', Empty, HeaderResponse, async (_, caller) => {
-      await changeRights(caller, () => null, { type: 'auth-disable' });
-      return { header: headers.now() };
-    }),
-    method('AuthStatus', 'status', Empty, AuthStatusResponse, async (_, caller) => {
-      const { enabled } = await readRights(caller, false);
-      return { header: headers.now(), enabled };
-    }),
-    forAll(
-      method(
-        'Authenticate',
-        'authenticate',
-        AuthenticateRequest,
-        AuthenticateResponse,
-        async (request, caller) => ({
-          header: headers.now(),
-          token: await authenticate(request, caller, ports),
-        }),
-      ),
+    },
+  ),
+  unary('etcdserverpb.Auth/UserGet', '/v3/auth/user/get', ByName, Roles, async (caller, { name }) => {
+    const user = await ownOrAny(caller, userIn, name);
+    if (user === undefined) throw status('userNotFound');
+    return { roles: user.more?.roles };
+  }),
+  unary(
+    'etcdserverpb.Auth/UserList',
+    '/v3/auth/user/list',
+    Empty,
+    response({ users: strings(2) }),
+    async (caller) => {
+      const { tokens } = await readRights(caller, true);
+      return { users: tokens.map(({ name }) => name) };
+    },
+  ),
+  unary('etcdserverpb.Auth/UserDelete', '/v3/auth/user/delete', ByName, Done, (caller, { name }) =>
+    changeRights(caller, { type: 'token-revoke', name }, (report) =>
+      report.enabled && name === ROOT_USER ? 'invalidAuthMgmt' : noUser(report, name),
     ),
-  ];
+  ),
+  unary(
+    'etcdserverpb.Auth/UserChangePassword',
+    '/v3/auth/user/changepw',
+    Login,
+    Done,
+    async (caller, { name, password: text }) => {
+      const exists: Check = (report) => noUser(report, name);
+      await checkRights(caller, exists);
+      const password = await caller.ports.logins.newPassword(text, caller);
+      await changeRights(caller, { type: 'token-password', name, password }, exists);
+    },
+  ),
+  unary(
+    'etcdserverpb.Auth/UserGrantRole',
+    '/v3/auth/user/grant',
+    define({ user: string(1), role: string(2) }),
+    Done,
+    (caller, { user: name, role }) =>
+      changeRights(
+        caller,
+        { type: 'token-role', name, role, given: true },
+        (report) => noUser(report, name) ?? (role === ROOT_ROLE ? null : noRole(report, role)),
+      ),
+  ),
+  unary(
+    'etcdserverpb.Auth/UserRevokeRole',
+    '/v3/auth/user/revoke',
+    define({ name, role: string(2) }),
+    Done,
+    (caller, { name, role }) =>
+      changeRights(caller, { type: 'token-role', name, role, given: false }, (report) => {
+        if (report.enabled && name === ROOT_USER && role === ROOT_ROLE) return 'invalidAuthMgmt';
+        return noUser(report, name) ?? (hasRole(userIn(report, name), role) ? null : 'roleNotGranted');
+      }),
+  ),
+
+  unary('etcdserverpb.Auth/RoleAdd', '/v3/auth/role/add', ByName, Done, (caller, { name: role }) => {
+    if (role === '') throw status('roleEmpty');
+    return changeRights(caller, { type: 'role-create', role }, (report) =>
+      roleIn(report, role) ? 'roleExists' : null,
+    );
+  }),
+  unary(
+    'etcdserverpb.Auth/RoleGet',
+    '/v3/auth/role/get',
+    ByRole,
+    response({ perm: messages(2, Permission) }),
+    async (caller, { role: name }) => {
+      const role = await ownOrAny(caller, roleIn, name);
+      if (role === undefined) throw status('roleNotFound');
+      return { perm: name === ROOT_ROLE ? [ALL] : role.ranges.map(permissionOf) };
+    },
+  ),
+  unary('etcdserverpb.Auth/RoleList', '/v3/auth/role/list', Empty, Roles, async (caller) => {
+    const { roles } = await readRights(caller, true);
+    return { roles: roles?.map(({ name }) => name) };
+  }),
+  unary('etcdserverpb.Auth/RoleDelete', '/v3/auth/role/delete', ByRole, Done, (caller, { role }) =>
+    changeRights(caller, { type: 'role-delete', role }, (report) =>
+      report.enabled && role === ROOT_ROLE ? 'invalidAuthMgmt' : noRole(report, role),
+    ),
+  ),
+  unary(
+    'etcdserverpb.Auth/RoleGrantPermission',
+    '/v3/auth/role/grant',
+    define({ name, perm: message(2, Permission) }),
+    Done,
+    (caller, { name: role, perm }) => {
+      if (perm === null) throw status('permissionNotGiven');
+      const access = ACCESS[perm.permType];
+      const range = grantRangeOf(perm);
+      if (access === undefined || isEmpty(range)) throw status('invalidAuthMgmt');
+      return changeRights(
+        caller,
+        { type: 'role-grant', role, grant: { access, ...range }, given: true },
+        (report) => noRole(report, role),
+      );
+    },
+  ),
+  unary(
+    'etcdserverpb.Auth/RoleRevokePermission',
+    '/v3/auth/role/revoke',
+    define({ role: string(1), ...KEYS }),
+    Done,
+    (caller, { role, ...keys }) => {
+      const { from, to } = grantRangeOf(keys);
+      const isSame = (other: KeyRange): boolean =>
+        Buffer.compare(from, other.from) === 0 && Buffer.compare(to, other.to) === 0;
+      return changeRights(
+        caller,
+        { type: 'role-grant', role, grant: { access: 'read', from, to }, given: false },
+        (report) =>
+          noRole(report, role) ?? (roleIn(report, role)?.ranges.some(isSame) ? null : 'permissionNotGranted'),
+      );
+    },
+  ),
+];
+
+/** Finds in the rights as they are why etcd would refuse a change; null: it would not. */
+type Check = (report: AuthReport) => StatusName | null;
+
+/** All tokens and roles if `list` is true, which only admins may see; else those of the caller. */
+async function readRights(caller: Caller, list: boolean): Promise<AuthReport> {
+  return (await read(caller, { type: 'auth', consistency: 'linearizable', list }, 'auth')).report;
 }
 
-function canLogIn(user: ReportedToken): boolean {
-  return user.hasPassword === true || hasSecret(user);
-}
-
-async function authenticate(
-  { name, password }: AuthenticateRequest,
+/** Everybody may ask for his own user and roles, and only admins for others. */
+async function ownOrAny<Found>(
   caller: Caller,
-  { askerOf, logins }: AuthPorts,
-): Promise<string> {
-  const token = password.startsWith(TOKEN_PREFIX) ? tokenIdOf(password) : caller.token;
-  const report = await readRights({ ...caller, token, asker: askerOf(token) }, false);
-  if (!report.enabled) throw status('authNotEnabled');
-  if (password.startsWith(TOKEN_PREFIX) && name !== '' && report.name === name) return password;
-  const proof = await logins.logIn(name, password, caller);
-  if (proof === null) throw status('authFailed', 'no token has this name and password');
-  return proof;
+  find: (report: AuthReport, name: string) => Found,
+  name: string,
+): Promise<Found> {
+  return find(await readRights(caller, false), name) ?? find(await readRights(caller, true), name);
+}
+
+/** @throws StatusError */
+async function checkRights(caller: Caller, check: Check): Promise<void> {
+  const refusal = check(await readRights(caller, true));
+  if (refusal !== null) throw status(refusal);
+}
+
+/**
+ * Changes users or roles. etcd tells exactly why it refuses, so the rights are read before, and again if others have changed
+ * them meanwhile.
+ */
+async function changeRights(caller: Caller, command: Change, check: Check): Promise<void> {
+  await checkRights(caller, check);
+  try {
+    await change(caller, command, 'done');
+  } catch (error) {
+    // After a time-out the change may have been done, and the check would find its own work.
+    if (error instanceof StatusError && !isStatus(error, 'timedOut')) await checkRights(caller, check);
+    throw error;
+  }
+}
+
+function userIn({ tokens }: AuthReport, name: string): ReportedToken | undefined {
+  return tokens.find((token) => token.name === name);
+}
+
+function roleIn({ roles }: AuthReport, name: string): Role | undefined {
+  return roles?.find((role) => role.name === name);
+}
+
+function noUser(report: AuthReport, name: string): StatusName | null {
+  return userIn(report, name) ? null : 'userNotFound';
+}
+
+function noRole(report: AuthReport, name: string): StatusName | null {
+  return roleIn(report, name) ? null : 'roleNotFound';
+}
+
+function hasRole(user: ReportedToken | undefined, role: string): boolean {
+  return user?.more?.roles.includes(role) === true;
+}
+
+/** From the smallest key on is from the beginning, where other clients of kvd begin. Without a key the range is empty. */
+function grantRangeOf(keys: Parameters<typeof rangeOf>[0]): KeyRange {
+  if (keys.key.length === 0) return { from: SMALLEST_KEY, to: SMALLEST_KEY };
+  const { from, to } = rangeOf(keys);
+  const isAll = keys.range_end.length > 0 && SMALLEST_KEY.equals(from);
+  return { from: isAll ? NO_BYTES : from, to };
+}
+
+function permissionOf({ access, from, to }: RangeGrant): DraftOf<typeof Permission> {
+  const isOne = Buffer.concat([from, SMALLEST_KEY]).equals(to);
+  return {
+    permType: ACCESS.indexOf(access),
+    key: from.length === 0 ? SMALLEST_KEY : from,
+    ...(!isOne && { range_end: to.length === 0 ? SMALLEST_KEY : to }),
+  };
 }

@@ -1,96 +1,116 @@
 /**
- * The service Cluster. Ids of members are those of the replicas. A replica of kvd tells its own number and address, and
- * waits to be added. So a member is added after its start, where etcd does it before.
+ * The services Cluster and Maintenance (etcdserverpb/rpc.proto), and gRPC's own Health (grpc/health/v1/health.proto).
+ *
+ * Ids of members are those of the replicas. A replica of kvd tells its own number and address, and waits to be added. So a
+ * member is added after its start, where etcd does it before. What etcd needs for its own files is done here by the cluster
+ * itself, so little is left to maintain.
  */
-import type { MemberReport, MembersReport } from '@kvd/protocol';
-import type { DraftOf } from '../codec/message.js';
+import { crc32 } from 'node:zlib';
+import type { MemberChange, MemberReport, MembersReport, Revision } from '@kvd/protocol';
 import {
-  type Member,
-  MemberAddRequest,
-  MemberAddResponse,
-  MemberListRequest,
-  MemberListResponse,
-  MemberPromoteRequest,
-  MemberPromoteResponse,
-  MemberRemoveRequest,
-  MemberRemoveResponse,
-  MemberUpdateRequest,
-  MemberUpdateResponse,
-} from '../messages/cluster.js';
-import type { Caller, EtcdPorts } from '../ports.js';
-import { askMembers, checkAdmin } from './admins.js';
-import type { Headers } from './identity.js';
-import { type Method, unaryOf } from './method.js';
-import { CODE, status, StatusError } from './status.js';
+  bool,
+  define,
+  type DraftOf,
+  type Int64,
+  int64,
+  message,
+  messages,
+  oneOf,
+  short,
+  string,
+  strings,
+  whole,
+} from '../codec/message.js';
+import { inTurn } from '../kv/long-answers.js';
+import { presentRevision, read } from '../kv/reads.js';
+import { ById, Done, Empty, response } from '../codec/kv-messages.js';
+import type { Caller, KeysHash } from '../ports.js';
+import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './identity.js';
+import { forAll, type Method, stream, unary } from './method.js';
+import { CODE, status, StatusError, statusOf } from './status.js';
 
-type Members = readonly DraftOf<typeof Member>[];
 /** What a replica knows of a member, or the leader reports. */
 type Told = Pick<MemberReport, 'id' | 'address' | 'role'>;
 
-export function clusterService(headers: Headers, ports: EtcdPorts): readonly Method[] {
-  const method = unaryOf('etcdserverpb.Cluster', '/v3/cluster/member');
-  const answer = (): { header: ReturnType<Headers['now']>; members: Members } => ({
-    header: headers.now(),
-    members: membersOf(ports, ports.replica.status().members),
-  });
-  return [
-    method('MemberList', 'list', MemberListRequest, MemberListResponse, () => Promise.resolve(answer())),
-    method('MemberAdd', 'add', MemberAddRequest, MemberAddResponse, async (request, caller) => ({
-      header: headers.now(),
-      ...(await addMember(caller, request, ports)),
-    })),
-    method(
-      'MemberUpdate',
-      'update',
-      MemberUpdateRequest,
-      MemberUpdateResponse,
-      async ({ ID, peerURLs }, caller) => {
-        await checkAdmin(caller, ports);
-        const replicaId = memberOf(ports, ID);
-        const known = ports.replica.status().members.find(({ id }) => id === replicaId)?.address;
-        const addresses = peerURLs.map(addressIn);
-        if (known !== undefined && addresses.includes(known)) return answer();
-        const instead = `start replica ${replicaId} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
-        throw new StatusError(CODE.failedPrecondition, `a replica tells its address itself: ${instead}`);
-      },
-    ),
-    method('MemberRemove', 'remove', MemberRemoveRequest, MemberRemoveResponse, async ({ ID }, caller) => {
-      const replicaId = memberOf(ports, ID);
-      await askMembers(caller, { type: 'remove', replicaId });
-      const { header, members } = answer();
-      return { header, members: members.filter((member) => member.ID !== replicaId) };
-    }),
-    method(
-      'MemberPromote',
-      'promote',
-      MemberPromoteRequest,
-      MemberPromoteResponse,
-      async ({ ID }, caller) => {
-        const replicaId = memberOf(ports, ID);
-        const member = ports.replica.status().members.find(({ id }) => id === replicaId);
-        if (member?.role !== 'learner') throw status('memberNotLearner');
-        await askMembers(caller, { type: 'promote', replicaId });
-        return answer();
-      },
-    ),
-  ];
+const Member = define({
+  ID: int64(1),
+  name: string(2),
+  peerURLs: strings(3),
+  clientURLs: strings(4),
+  isLearner: bool(5),
+});
+const Members = response({ members: messages(2, Member) });
+
+export const CLUSTER = [
+  unary('etcdserverpb.Cluster/MemberList', '/v3/cluster/member/list', Empty, Members, (caller) => ({
+    members: membersOf(caller),
+  })),
+  unary(
+    'etcdserverpb.Cluster/MemberAdd',
+    '/v3/cluster/member/add',
+    define({ peerURLs: strings(1), isLearner: bool(2) }),
+    response({ member: message(2, Member), members: messages(3, Member) }),
+    async (caller, { peerURLs, isLearner }) => {
+      const addresses = peerURLs.map(addressIn);
+      const isMeant = ({ address }: Pick<Told, 'address'>): boolean => addresses.includes(address);
+      const report = await askMembers(caller, null);
+      if (report.members.some(isMeant)) throw status('peerUrlExists');
+      const replicaId = report.waiting.find(isMeant)?.id;
+      if (replicaId === undefined)
+        throw new StatusError(CODE.failedPrecondition, howToAdd(addresses, report));
+      const added = await askMembers(caller, { type: 'add', replicaId, promote: !isLearner, replaces: 0 });
+      const members = membersOf(caller, added.members);
+      return { member: members.find(({ ID }) => ID === replicaId), members };
+    },
+  ),
+  unary(
+    'etcdserverpb.Cluster/MemberUpdate',
+    '/v3/cluster/member/update',
+    define({ ID: int64(1), peerURLs: strings(2) }),
+    Members,
+    async (caller, { ID, peerURLs }) => {
+      await checkAdmin(caller);
+      const { id, address } = memberOf(caller, ID);
+      const addresses = peerURLs.map(addressIn);
+      if (addresses.includes(address)) return { members: membersOf(caller) };
+      const instead = `start replica ${id} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
+      throw new StatusError(CODE.failedPrecondition, `a replica tells its address itself: ${instead}`);
+    },
+  ),
+  unary(
+    'etcdserverpb.Cluster/MemberRemove',
+    '/v3/cluster/member/remove',
+    ById,
+    Members,
+    async (caller, { ID }) => {
+      const { id } = memberOf(caller, ID);
+      await askMembers(caller, { type: 'remove', replicaId: id });
+      return { members: membersOf(caller).filter((member) => member.ID !== id) };
+    },
+  ),
+  unary(
+    'etcdserverpb.Cluster/MemberPromote',
+    '/v3/cluster/member/promote',
+    ById,
+    Members,
+    async (caller, { ID }) => {
+      const { id, role } = memberOf(caller, ID);
+      if (role !== 'learner') throw status('memberNotLearner');
+      await askMembers(caller, { type: 'promote', replicaId: id });
+      return { members: membersOf(caller) };
+    },
+  ),
+];
+
+/** For calls that this replica answers by itself. Without tokens, everybody is an admin. @throws StatusError */
+async function checkAdmin({ token, ports }: Caller): Promise<void> {
+  const refusal = await ports.adminRefusalOf(token);
+  if (refusal !== null) throw statusOf(refusal, token);
 }
 
-/** Adds the replica that waits at one of these addresses. @throws StatusError with what to type, if there is none */
-async function addMember(
-  caller: Caller,
-  { peerURLs, isLearner }: MemberAddRequest,
-  ports: EtcdPorts,
-): Promise<{ readonly member: DraftOf<typeof Member> | undefined; readonly members: Members }> {
-  const addresses = peerURLs.map(addressIn);
-  const isMeant = ({ address }: { readonly address: string }): boolean => addresses.includes(address);
-  const report = await askMembers(caller, null);
-  if (report.members.some(isMeant)) throw status('peerUrlExists');
-  const replicaId = report.waiting.find(isMeant)?.id;
-  if (replicaId === undefined) throw new StatusError(CODE.failedPrecondition, howToAdd(addresses, report));
-  const change = { type: 'add', replicaId, promote: !isLearner, replaces: 0 } as const;
-  const members = membersOf(ports, (await askMembers(caller, change)).members);
-  return { member: members.find(({ ID }) => ID === replicaId), members };
+/** Asks the leader for the members, after a change if there is one. @throws StatusError */
+async function askMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
+  return (await read(caller, { type: 'members', change, plan: false, force: false }, 'members')).report;
 }
 
 /** HOST:PORT of a URL. */
@@ -107,7 +127,10 @@ function howToAdd([address = 'HOST:PORT']: readonly string[], { members, waiting
   return `${none}: start it with a new number as ID, kvd --id ID --join ${contacts} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
 }
 
-function membersOf(ports: EtcdPorts, members: readonly Told[]): Members {
+function membersOf(
+  { ports }: Caller,
+  members: readonly Told[] = ports.replica.status().members,
+): DraftOf<typeof Member>[] {
   return members.map(({ id, address, role }) => ({
     ID: id,
     name: `replica-${id}`,
@@ -118,8 +141,170 @@ function membersOf(ports: EtcdPorts, members: readonly Told[]): Members {
 }
 
 /** @throws StatusError when there is no such member */
-function memberOf({ replica }: EtcdPorts, id: number | bigint): number {
-  const member = replica.status().members.find((each) => each.id === Number(id));
+function memberOf({ ports }: Caller, id: Int64): Told {
+  const member = ports.replica.status().members.find((each) => each.id === id);
   if (member === undefined) throw status('memberNotFound');
-  return member.id;
+  return member;
+}
+
+const GET_ALARMS = 0;
+/** Types of alarms. Who asks for none wants to see all. */
+const ALARMS = ['NONE', 'NOSPACE', 'CORRUPT'];
+const [NONE, NOSPACE] = [0, 1];
+/** What etcd says where nothing was ever compacted. */
+const NEVER_COMPACTED = -1;
+
+const StatusResponse = response({
+  version: string(2),
+  dbSize: whole(3),
+  leader: int64(4),
+  raftIndex: whole(5),
+  raftTerm: whole(6),
+  raftAppliedIndex: whole(7),
+  errors: strings(8),
+  dbSizeInUse: whole(9),
+  isLearner: bool(10),
+  storageVersion: string(11),
+  dbSizeQuota: whole(12),
+  downgradeInfo: message(13, Empty),
+});
+export const HashKVRequest = define({ revision: whole(1) });
+export const HashKVResponse = response({
+  hash: short(2),
+  compact_revision: whole(3),
+  hash_revision: whole(4),
+});
+
+export const MAINTENANCE = [
+  unary('etcdserverpb.Maintenance/Status', '/v3/maintenance/status', Empty, StatusResponse, ({ ports }) => {
+    const { id, leader, ballot, chosenThrough, appliedThrough, members, ready } = ports.replica.status();
+    // etcdctl divides by it.
+    const dbSize = Math.max(1, ports.diskBytes());
+    return {
+      version: ETCD_VERSION,
+      storageVersion: ETCD_VERSION,
+      dbSize,
+      dbSizeInUse: dbSize,
+      dbSizeQuota: dbSize + ports.diskFreeBytes(),
+      leader,
+      raftTerm: termOf(ballot),
+      raftIndex: chosenThrough,
+      raftAppliedIndex: appliedThrough,
+      isLearner: members.find((member) => member.id === id)?.role === 'learner',
+      errors: [
+        ...(ready ? [] : [status('noLeader').message]),
+        ...ports.fullMembers().map((member) => `memberID:${member} alarm:NOSPACE`),
+      ],
+      downgradeInfo: {},
+    };
+  }),
+  unary(
+    'etcdserverpb.Maintenance/MoveLeader',
+    '/v3/maintenance/transfer-leadership',
+    define({ targetID: whole(1) }),
+    Done,
+    async (caller, { targetID: replicaId }) => {
+      const { id, leader, members } = caller.ports.replica.status();
+      // etcd's clients look for the leader, and ask it.
+      if (id !== leader) throw status('notLeader');
+      if (!members.some((member) => member.id === replicaId)) throw status('badTransferee');
+      await askMembers(caller, { type: 'move-leader', replicaId });
+    },
+  ),
+  unary(
+    'etcdserverpb.Maintenance/Alarm',
+    '/v3/maintenance/alarm',
+    define({
+      action: oneOf(1, ['GET', 'ACTIVATE', 'DEACTIVATE']),
+      memberID: int64(2),
+      alarm: oneOf(3, ALARMS),
+    }),
+    response({ alarms: messages(2, define({ memberID: int64(1), alarm: oneOf(2, ALARMS) })) }),
+    (caller, { action, alarm }) => {
+      // An alarm ends by itself, when there is room again. Nobody can set or end one.
+      if (action !== GET_ALARMS) return checkAdmin(caller);
+      const full = alarm === NONE || alarm === NOSPACE ? caller.ports.fullMembers() : [];
+      return { alarms: full.map((memberID) => ({ memberID, alarm: NOSPACE })) };
+    },
+  ),
+  // kvd gives room back all the time. As in etcd, this answer has no header.
+  unary('etcdserverpb.Maintenance/Defragment', '/v3/maintenance/defragment', Empty, Empty, checkAdmin),
+  unary(
+    'etcdserverpb.Maintenance/Hash',
+    '/v3/maintenance/hash',
+    Empty,
+    response({ hash: short(2) }),
+    async (caller) => {
+      const { hash, revision } = await hashKeys(caller, null);
+      return { header: caller.headers.at(revision), hash: crc32(hash) };
+    },
+  ),
+  unary(
+    'etcdserverpb.Maintenance/HashKV',
+    '/v3/maintenance/hashkv',
+    HashKVRequest,
+    HashKVResponse,
+    async (caller, { revision: asked }) => {
+      const { hash, revision, compactRevision } = await hashKeys(
+        caller,
+        asked === 0 ? null : kvdRevision(asked),
+      );
+      return {
+        header: asked === 0 ? caller.headers.at(revision) : null,
+        hash: crc32(hash),
+        compact_revision: compactRevision === 0 ? NEVER_COMPACTED : etcdRevision(compactRevision),
+        hash_revision: etcdRevision(revision),
+      };
+    },
+  ),
+  notOffered('etcdserverpb.Maintenance/Snapshot', '/v3/maintenance/snapshot', 'use kvctl snapshot save FILE'),
+  notOffered(
+    'etcdserverpb.Maintenance/Downgrade',
+    '/v3/maintenance/downgrade',
+    'install the older kvd on one replica after the other',
+  ),
+  notOffered('etcdserverpb.KV/RangeStream', '', 'use Range'),
+];
+
+/** A call that has no meaning in kvd. It says what to do instead. */
+function notOffered(name: string, path: string, instead: string): Method {
+  return unary(name, path, Empty, Empty, () => {
+    throw new StatusError(CODE.unimplemented, `kvd does not offer this: ${instead}`);
+  });
+}
+
+/** Hashes the keys of this replica at a revision of kvd; null: now. @throws StatusError */
+async function hashKeys(caller: Caller, revision: Revision | null): Promise<KeysHash> {
+  const { ports } = caller;
+  await checkAdmin(caller);
+  const { role, revision: reached } = ports.replica.status();
+  if (role === 'witness')
+    throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: ask another member');
+  if (revision === null) return ports.hashKeys(null, () => true);
+  // A follower may not have heard of the revision yet. This waits until it has what the leader has.
+  if (revision > reached) await presentRevision(caller);
+  const endMs = performance.now() + caller.timeoutMs;
+  return inTurn(caller, () => ports.hashKeys(revision, () => !caller.isGone() && performance.now() < endMs));
+}
+
+const LOOK_MS = 1_000;
+const SERVING_STATUS = ['UNKNOWN', 'SERVING', 'NOT_SERVING', 'SERVICE_UNKNOWN'];
+const HealthResponse = define({ status: oneOf(1, SERVING_STATUS) });
+
+export const HEALTH = [
+  unary('grpc.health.v1.Health/Check', '', Empty, HealthResponse, (caller) => ({ status: healthOf(caller) })),
+  stream('grpc.health.v1.Health/Watch', '', Empty, HealthResponse, (caller, answers) => {
+    let told = -1;
+    const tell = (): void => {
+      const present = healthOf(caller);
+      if (present !== told) answers.send({ status: present });
+      told = present;
+    };
+    const timer = setInterval(tell, LOOK_MS);
+    return { onMessage: tell, onClosed: () => clearInterval(timer) };
+  }),
+].map(forAll);
+
+function healthOf({ ports }: Caller): number {
+  return SERVING_STATUS.indexOf(ports.replica.status().ready ? 'SERVING' : 'NOT_SERVING');
 }

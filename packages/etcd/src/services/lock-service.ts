@@ -1,211 +1,265 @@
-/** The services Lock and Election. A call waits until the client holds, or hangs up. */
-import { bytes, define, type DraftOf, int64, message, type MessageOf, whole } from '../codec/message.js';
-import { keyValue } from '../kv/range.js';
-import { change } from '../kv/writes.js';
-import type { Caller, EtcdPorts } from '../ports.js';
+/**
+ * The services Lock and Election (v3lock.proto, v3election.proto). A call waits until the client holds, or hangs up.
+ *
+ * Keys are those of etcd's client libraries, so that both keep each other out: each contender puts a key NAME/LEASE, and the
+ * one that was created first holds. A contender waits until all that were created before it are gone.
+ */
+import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/protocol';
+import type { WatchSink } from '@kvd/replica';
 import {
-  announce,
-  contenderOf,
-  contenders,
-  enter,
-  leave,
-  nextChange,
-  rangeOfAll,
-  waitForTurn,
-} from './contests.js';
-import { etcdRevision, type Headers } from './identity.js';
-import { type Answers, type Method, stream, unary, waiting } from './method.js';
-import { asStatus, CODE, StatusError } from './status.js';
-import { KeyValue, ResponseHeader } from '../messages/kv.js';
+  bytes,
+  define,
+  type DraftOf,
+  type Int64,
+  int64,
+  message,
+  type MessageOf,
+  whole,
+} from '../codec/message.js';
+import { keyValue } from '../kv/range.js';
+import { type KeyRange, NO_BYTES } from '../kv/ranges.js';
+import { readRange } from '../kv/reads.js';
+import { change, transact } from '../kv/writes.js';
+import { Done, KeyValue, response } from '../codec/kv-messages.js';
+import type { Caller } from '../ports.js';
+import { etcdRevision, kvdRevision, leaseNumberOf } from './identity.js';
+import { type Answers, stream, unary, waiting } from './method.js';
+import { asStatus, CODE, status, StatusError } from './status.js';
 
-const NO_VALUE = Buffer.alloc(0);
+/** The lease of a contender that names none, as in etcd. */
+const LEASE_MS = 60_000;
+const SLASH = Buffer.from('/');
+const RETRY_MS = 100;
+const WATCH_ID = 1;
 
-export function lockService(headers: Headers, ports: EtcdPorts): readonly Method[] {
-  return [
-    waiting(
-      unary(
-        'v3lockpb.Lock/Lock',
-        ['/v3/lock/lock'],
-        LockRequest,
-        LockResponse,
-        async ({ name, lease }, caller) => {
-          const contender = await enter(caller, name, lease, NO_VALUE);
-          const revision = await waitForTurn(caller, ports, name, contender);
-          return { header: headers.at(revision), key: contender.key };
-        },
-      ),
-    ),
+const LOCK = { name: bytes(1), lease: int64(2) };
+const LeaderKey = define({ name: bytes(1), key: bytes(2), rev: whole(3), lease: int64(4) });
+const LeaderRequest = define({ name: bytes(1) });
+const LeaderResponse = response({ kv: message(2, KeyValue) });
+
+export const LOCKS = [
+  waiting(
     unary(
-      'v3lockpb.Lock/Unlock',
-      ['/v3/lock/unlock'],
-      UnlockRequest,
-      UnlockResponse,
-      async ({ key }, caller) => {
-        const { revision } = await change(caller, { type: 'delete', key }, 'deleted');
-        return { header: headers.at(revision) };
+      'v3lockpb.Lock/Lock',
+      '/v3/lock/lock',
+      define(LOCK),
+      response({ key: bytes(2) }),
+      async (caller, { name, lease }) => {
+        const contender = await enter(caller, name, lease, NO_BYTES);
+        return { header: caller.headers.at(await waitForTurn(caller, name, contender)), key: contender.key };
       },
     ),
-  ];
-}
-
-export function electionService(headers: Headers, ports: EtcdPorts): readonly Method[] {
-  const name = (method: string): string => `v3electionpb.Election/${method}`;
-  return [
-    waiting(
-      unary(
-        name('Campaign'),
-        ['/v3/election/campaign'],
-        CampaignRequest,
-        CampaignResponse,
-        async ({ name: election, lease, value }, caller) => {
-          const contender = await enter(caller, election, lease, value);
-          const { key, createRevision, revision } = contender;
-          await waitForTurn(caller, ports, election, contender);
-          const leader = { name: election, key, rev: etcdRevision(createRevision), lease: contender.lease };
-          return { header: headers.at(revision), leader };
-        },
-      ),
-    ),
+  ),
+  unary(
+    'v3lockpb.Lock/Unlock',
+    '/v3/lock/unlock',
+    define({ key: bytes(1) }),
+    Done,
+    async (caller, { key }) => {
+      const { revision } = await change(caller, { type: 'delete', key }, 'deleted');
+      return { header: caller.headers.at(revision) };
+    },
+  ),
+  waiting(
     unary(
-      name('Proclaim'),
-      ['/v3/election/proclaim'],
-      ProclaimRequest,
-      ProclaimResponse,
-      async ({ leader, value }, caller) => {
-        const { key, rev, lease } = leaderOf(leader);
-        const revision = await announce(caller, contenderOf(key, rev, lease), value);
-        if (revision === null) throw new StatusError(CODE.unknown, 'election: not leader');
-        return { header: headers.at(revision) };
+      'v3electionpb.Election/Campaign',
+      '/v3/election/campaign',
+      define({ ...LOCK, value: bytes(3) }),
+      response({ leader: message(2, LeaderKey) }),
+      async (caller, { name, lease: asked, value }) => {
+        const contender = await enter(caller, name, asked, value);
+        const { key, createRevision, lease, revision } = contender;
+        await waitForTurn(caller, name, contender);
+        return {
+          header: caller.headers.at(revision),
+          leader: { name, key, rev: etcdRevision(createRevision), lease },
+        };
       },
     ),
-    unary(name('Leader'), ['/v3/election/leader'], LeaderRequest, LeaderResponse, async (request, caller) => {
-      const { entries, revision } = await contenders(caller, request.name);
-      const [first] = entries;
+  ),
+  unary(
+    'v3electionpb.Election/Proclaim',
+    '/v3/election/proclaim',
+    define({ leader: message(1, LeaderKey), value: bytes(2) }),
+    Done,
+    async (caller, { leader, value }) => {
+      const revision = await announce(caller, contenderOf(leader), value);
+      if (revision === null) throw new StatusError(CODE.unknown, 'election: not leader');
+      return { header: caller.headers.at(revision) };
+    },
+  ),
+  unary(
+    'v3electionpb.Election/Leader',
+    '/v3/election/leader',
+    LeaderRequest,
+    LeaderResponse,
+    async (caller, { name }) => {
+      const [[first], revision] = await contenders(caller, name);
       if (first === undefined) throw new StatusError(CODE.unknown, 'election: no leader');
-      return { header: headers.at(revision), kv: keyValue(first) };
+      return { header: caller.headers.at(revision), kv: keyValue(first) };
+    },
+  ),
+  stream(
+    'v3electionpb.Election/Observe',
+    '/v3/election/observe',
+    LeaderRequest,
+    LeaderResponse,
+    (caller, answers) => ({
+      onMessage: ({ name }) =>
+        void observe(caller, name, answers).catch((error: unknown) =>
+          answers.end(asStatus(error, caller.token)),
+        ),
     }),
-    stream(name('Observe'), ['/v3/election/observe'], LeaderRequest, LeaderResponse, (answers, caller) => ({
-      onMessage: (request) => void observe(request, answers, caller, headers, ports),
-      onEnd: () => undefined,
-      onClosed: () => undefined,
-    })),
-    unary(
-      name('Resign'),
-      ['/v3/election/resign'],
-      ResignRequest,
-      ResignResponse,
-      async ({ leader }, caller) => {
-        const { key, rev, lease } = leaderOf(leader);
-        return { header: headers.at(await leave(caller, contenderOf(key, rev, lease))) };
-      },
-    ),
-  ];
+  ),
+  unary(
+    'v3electionpb.Election/Resign',
+    '/v3/election/resign',
+    define({ leader: message(1, LeaderKey) }),
+    Done,
+    async (caller, { leader }) => ({
+      header: caller.headers.at(await leave(caller, contenderOf(leader))),
+    }),
+  ),
+];
+
+interface Contender {
+  readonly key: Buffer;
+  readonly createRevision: Revision;
+  readonly lease: Int64;
 }
 
-function leaderOf(leader: LeaderKey | null): LeaderKey {
+/** The contender that a client names by what it was told when it won. */
+function contenderOf(leader: MessageOf<typeof LeaderKey> | null): Contender {
   if (leader === null) throw new StatusError(CODE.unknown, '"leader" field must be provided');
-  return leader;
+  return { ...leader, createRevision: Math.max(0, kvdRevision(leader.rev)) };
+}
+
+/** The keys of all contenders. */
+function rangeOfAll(name: Uint8Array): KeyRange {
+  const from = Buffer.concat([name, SLASH]);
+  return { from, to: prefixEnd(from) };
+}
+
+/** Enters with a key of its own, or finds the key with which this lease has entered before. Also tells at which revision. */
+async function enter(
+  caller: Caller,
+  name: Uint8Array,
+  asked: Int64,
+  value: Uint8Array,
+): Promise<Contender & { readonly revision: Revision }> {
+  const lease =
+    asked === 0 ? (await change(caller, { type: 'lease-grant', ttlMs: LEASE_MS }, 'lease')).lease : asked;
+  const key = Buffer.concat([name, SLASH, Buffer.from(lease.toString(16))]);
+  const {
+    results: [result],
+    revision,
+  } = await transact(
+    caller,
+    { compares: [{ key, target: 'exists', exists: false }] },
+    [{ type: 'put', key, value, lease: leaseNumberOf(lease) }],
+    [{ type: 'get', key }],
+  );
+  const present = result?.type === 'entry' ? result.entry : null;
+  const contender = { key, createRevision: present?.createRevision ?? revision, lease, revision };
+  if (present !== null && Buffer.compare(present.value, value) !== 0)
+    await announce(caller, contender, value);
+  return contender;
+}
+
+/** Does an operation, unless the key of the contender is another one's by now. */
+function ifStillIn(
+  caller: Caller,
+  { key, createRevision: number }: Contender,
+  operation: TxnOperation,
+): ReturnType<typeof transact> {
+  return transact(caller, { compares: [{ key, target: 'create-revision', comparison: '=', number }] }, [
+    operation,
+  ]);
+}
+
+/** Changes the value of a contender that is still there. Returns the revision, or null: it is not. */
+async function announce(caller: Caller, contender: Contender, value: Uint8Array): Promise<Revision | null> {
+  const { key, createRevision, lease } = contender;
+  // The condition would hold for a key that is absent.
+  if (createRevision === 0) return null;
+  const done = await ifStillIn(caller, contender, { type: 'put', key, value, lease: leaseNumberOf(lease) });
+  return done.succeeded ? done.revision : null;
+}
+
+async function leave(caller: Caller, contender: Contender): Promise<Revision> {
+  return (await ifStillIn(caller, contender, { type: 'delete', key: contender.key })).revision;
+}
+
+/**
+ * Waits until nobody is before the contender. Returns the revision at which that was seen.
+ * @throws StatusError when its key is gone, or the client is: then the key is deleted
+ */
+async function waitForTurn(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
+  for (;;) {
+    const [entries, revision] = await contenders(caller, name);
+    const own = entries.find(({ key }) => contender.key.equals(key));
+    if (own?.createRevision !== contender.createRevision) throw status('sessionExpired');
+    const before = entries.findLast(({ createRevision }) => createRevision < contender.createRevision);
+    if (caller.isGone()) {
+      await leave(caller, contender);
+      throw status('canceled');
+    }
+    if (before === undefined) return revision;
+    await nextChange(caller, rangeOfKey(before.key), revision);
+  }
 }
 
 /** Sends the leader, then each later leader and each value that they announce. */
 async function observe(
-  { name }: LeaderRequest,
-  answers: Answers<DraftOf<typeof LeaderResponse>>,
   caller: Caller,
-  headers: Headers,
-  ports: EtcdPorts,
+  name: Uint8Array,
+  answers: Answers<DraftOf<typeof LeaderResponse>>,
 ): Promise<void> {
-  let isGone = false;
   let told = 0;
-  caller.whenGone(() => {
-    isGone = true;
-  });
-  try {
-    while (!isGone) {
-      const { entries, revision } = await contenders(caller, name);
-      const [first] = entries;
-      if (first !== undefined && first.modRevision !== told)
-        answers.send({ header: headers.at(revision), kv: keyValue(first) });
-      told = first?.modRevision ?? 0;
-      await nextChange(caller, ports, rangeOfAll(name), revision);
-    }
-  } catch (error) {
-    answers.end(asStatus(error, caller.token));
+  while (!caller.isGone()) {
+    const [[first], revision] = await contenders(caller, name);
+    if (first !== undefined && first.modRevision !== told)
+      answers.send({ header: caller.headers.at(revision), kv: keyValue(first) });
+    told = first?.modRevision ?? 0;
+    await nextChange(caller, rangeOfAll(name), revision);
   }
 }
 
-/** Messages of the services Lock and Election (v3lock.proto, v3election.proto). */
-const LockRequest = define({
-  name: bytes(1),
-  lease: int64(2),
-});
-type LockRequest = MessageOf<typeof LockRequest>;
+/** All contenders, the holder first, and the revision that was read. */
+async function contenders(caller: Caller, name: Uint8Array): Promise<[readonly Entry[], Revision]> {
+  const { entries, revision } = await readRange(caller, rangeOfAll(name), null);
+  return [entries.toSorted((a, b) => a.createRevision - b.createRevision), revision];
+}
 
-const LockResponse = define({
-  header: message(1, () => ResponseHeader),
-  key: bytes(2),
-});
-type LockResponse = MessageOf<typeof LockResponse>;
-
-const UnlockRequest = define({
-  key: bytes(1),
-});
-type UnlockRequest = MessageOf<typeof UnlockRequest>;
-
-const UnlockResponse = define({
-  header: message(1, () => ResponseHeader),
-});
-type UnlockResponse = MessageOf<typeof UnlockResponse>;
-
-const LeaderKey = define({
-  name: bytes(1),
-  key: bytes(2),
-  rev: whole(3),
-  lease: int64(4),
-});
-type LeaderKey = MessageOf<typeof LeaderKey>;
-
-const CampaignRequest = define({
-  name: bytes(1),
-  lease: int64(2),
-  value: bytes(3),
-});
-type CampaignRequest = MessageOf<typeof CampaignRequest>;
-
-const CampaignResponse = define({
-  header: message(1, () => ResponseHeader),
-  leader: message(2, () => LeaderKey),
-});
-type CampaignResponse = MessageOf<typeof CampaignResponse>;
-
-const ProclaimRequest = define({
-  leader: message(1, () => LeaderKey),
-  value: bytes(2),
-});
-type ProclaimRequest = MessageOf<typeof ProclaimRequest>;
-
-const ProclaimResponse = define({
-  header: message(1, () => ResponseHeader),
-});
-type ProclaimResponse = MessageOf<typeof ProclaimResponse>;
-
-const LeaderRequest = define({
-  name: bytes(1),
-});
-type LeaderRequest = MessageOf<typeof LeaderRequest>;
-
-const LeaderResponse = define({
-  header: message(1, () => ResponseHeader),
-  kv: message(2, () => KeyValue),
-});
-type LeaderResponse = MessageOf<typeof LeaderResponse>;
-
-const ResignRequest = define({
-  leader: message(1, () => LeaderKey),
-});
-type ResignRequest = MessageOf<typeof ResignRequest>;
-
-const ResignResponse = define({
-  header: message(1, () => ResponseHeader),
-});
-type ResignResponse = MessageOf<typeof ResignResponse>;
+/** Waits until something changes in the range after a revision, the watch ends, or the client is gone. */
+function nextChange(
+  { ports, token, remoteAddress, whenGone }: Caller,
+  range: KeyRange,
+  revision: Revision,
+): Promise<void> {
+  return new Promise((resolve) => {
+    let isOver = false;
+    let unwatch = (): void => undefined;
+    const end = (waitMs: number): void => {
+      isOver = true;
+      ports.replica.forgetWatches(sink);
+      unwatch();
+      setTimeout(resolve, waitMs);
+    };
+    const sink: WatchSink = {
+      token,
+      bufferedBytes: 0,
+      staysWithoutLeader: true,
+      tell: (_, { type }) => {
+        // A watch that ended would end again at once.
+        if (type === 'events' || type === 'ended') end(type === 'ended' ? RETRY_MS : 0);
+      },
+    };
+    const request = { ...range, fromRevision: revision + 1, previous: false };
+    ports.onWatch(token, remoteAddress, request);
+    ports.replica.watch(sink, WATCH_ID, request);
+    // The client may wait for long, and for many changes.
+    unwatch = whenGone(() => end(0));
+    if (isOver) unwatch();
+  });
+}

@@ -1,6 +1,6 @@
 /**
  * Calls as the services offer them, whatever carries them: gRPC over HTTP/2, or JSON. A server finds a method by its
- * name, decodes, and hands over.
+ * name or path, decodes, and hands over.
  */
 import type { Message } from '../codec/message.js';
 import type { Caller } from '../ports.js';
@@ -12,101 +12,68 @@ export interface Answers<Response> {
   /** Ends the call. Null: all went well. */
   end(error: StatusError | null): void;
   /** Bytes that the client has not read yet. */
-  readonly bufferedBytes: number;
+  bufferedBytes(): number;
 }
 
 /** Takes what the client sends during such a call. */
 export interface Conversation<Request> {
   onMessage(request: Request): void;
   /** The client will send nothing more. */
-  onEnd(): void;
+  onEnd?(): void;
   /** The call is over, whoever ended it. */
-  onClosed(): void;
-}
-
-export interface UnaryMethod<Request, Response> {
-  readonly kind: 'unary';
-  readonly name: string;
-  /** Paths of the JSON gateway. */
-  readonly paths: readonly string[];
-  /** May strangers call it where rights are on? */
-  readonly isForAll: boolean;
-  readonly request: Message<Request, unknown>;
-  readonly response: Message<unknown, Response>;
-  /** True if the call may wait for other clients. */
-  readonly waits: boolean;
-  answer(request: Request, caller: Caller): Promise<Response>;
-}
-
-export interface StreamMethod<Request, Response> {
-  readonly kind: 'stream';
-  readonly name: string;
-  readonly paths: readonly string[];
-  readonly isForAll: boolean;
-  readonly request: Message<Request, unknown>;
-  readonly response: Message<unknown, Response>;
-  open(answers: Answers<Response>, caller: Caller): Conversation<Request>;
+  onClosed?(): void;
 }
 
 /** The types of the messages do not matter to a server. */
-export type Method = UnaryMethod<never, unknown> | StreamMethod<never, unknown>;
+interface Described {
+  readonly name: string;
+  /** Its path in the JSON gateway; empty: it has none. */
+  readonly path: string;
+  readonly request: Message<unknown, unknown>;
+  readonly response: Message<unknown, unknown>;
+  /** May strangers call it where rights are on? */
+  readonly isForAll?: boolean;
+  /** True if the call may wait for other clients, as for a lock. */
+  readonly waits?: boolean;
+}
 
+export interface UnaryMethod extends Described {
+  readonly kind: 'unary';
+  answer(caller: Caller, request: unknown): unknown;
+}
+
+export interface StreamMethod extends Described {
+  readonly kind: 'stream';
+  open(caller: Caller, answers: Answers<unknown>): Conversation<unknown>;
+}
+
+export type Method = UnaryMethod | StreamMethod;
+
+/** A call with one answer. Unless `answer` returns a header, that of the present revision is added. */
 export function unary<Request, Response>(
   name: string,
-  paths: readonly string[],
+  path: string,
   request: Message<Request, unknown>,
   response: Message<unknown, Response>,
-  answer: UnaryMethod<Request, Response>['answer'],
+  answer: (caller: Caller, request: Request) => NoInfer<Response | Promise<Response | void>>,
 ): Method {
-  const method: UnaryMethod<Request, Response> = {
-    kind: 'unary',
-    name,
-    paths,
-    isForAll: false,
-    request,
-    response,
-    waits: false,
-    answer,
-  };
-  return method as unknown as Method;
-}
-
-/** Makes the methods of one service. Their paths are in one folder of the gateway. */
-export function unaryOf(service: string, folder: string) {
-  return <Request, Response>(
-    name: string,
-    path: string,
-    request: Message<Request, unknown>,
-    response: Message<unknown, Response>,
-    answer: UnaryMethod<Request, Response>['answer'],
-  ): Method => unary(`${service}/${name}`, [`${folder}/${path}`], request, response, answer);
-}
-
-/** A method that waits for other clients, as for a lock. */
-export function waiting(method: Method): Method {
-  return { ...method, waits: true } as Method;
-}
-
-/** A method that strangers may call, too. */
-export function forAll(method: Method): Method {
-  return { ...method, isForAll: true };
+  return { kind: 'unary', name, path, request, response, answer };
 }
 
 export function stream<Request, Response>(
   name: string,
-  paths: readonly string[],
+  path: string,
   request: Message<Request, unknown>,
   response: Message<unknown, Response>,
-  open: StreamMethod<Request, Response>['open'],
+  open: (caller: Caller, answers: Answers<Response>) => Conversation<Request>,
 ): Method {
-  const method: StreamMethod<Request, Response> = {
-    kind: 'stream',
-    name,
-    paths,
-    isForAll: false,
-    request,
-    response,
-    open,
-  };
-  return method as unknown as Method;
+  return { kind: 'stream', name, path, request, response, open };
+}
+
+export function waiting(method: Method): Method {
+  return { ...method, waits: true };
+}
+
+export function forAll(method: Method): Method {
+  return { ...method, isForAll: true };
 }

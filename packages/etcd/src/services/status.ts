@@ -2,8 +2,7 @@
  * Errors as etcd's clients know them: the codes of gRPC, and the texts of etcd's rpctypes, which clients match to the
  * letter.
  */
-import type { ErrorCode, TokenId } from '@kvd/protocol';
-import { KvdError, NO_TOKEN } from '@kvd/protocol';
+import { type ErrorCode, KvdError, NO_TOKEN, type TokenId } from '@kvd/protocol';
 import { ProtoError } from '../codec/proto-reader.js';
 
 /** The status codes of gRPC. */
@@ -89,10 +88,15 @@ export function status(name: StatusName, refusal: string | null = null): StatusE
   return new StatusError(code, `etcdserver: ${text}`, refusal);
 }
 
+export function isStatus(error: unknown, name: StatusName): boolean {
+  return asStatus(error).message === status(name).message;
+}
+
 /** What etcd says where kvd has these errors. Other messages of kvd go to the client as they are. */
 const NAMES: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
   KVD_COMPACTED: 'compacted',
   KVD_FUTURE_REVISION: 'futureRevision',
+  KVD_NOT_FOUND: 'keyNotFound',
   KVD_TOO_LARGE: 'tooLarge',
   KVD_OVERLOADED: 'tooManyRequests',
   KVD_UNAVAILABLE: 'noLeader',
@@ -111,7 +115,7 @@ const NAMES: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
 };
 
 /** `token` is what the client has shown: etcd's clients log in when they are told that they have shown none. */
-export function statusOf(code: ErrorCode, message: string, token: TokenId): StatusError {
+export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, token: TokenId): StatusError {
   const refusal = code === 'KVD_UNAUTHENTICATED' || code === 'KVD_FORBIDDEN' ? message : null;
   if (code === 'KVD_UNAUTHENTICATED' && token === NO_TOKEN) return status('userEmpty', refusal);
   const name = NAMES[code];
@@ -122,7 +126,7 @@ export function statusOf(code: ErrorCode, message: string, token: TokenId): Stat
 /** Any thrown error as the client gets it. */
 export function asStatus(error: unknown, token: TokenId = NO_TOKEN): StatusError {
   if (error instanceof StatusError) return error;
-  if (error instanceof KvdError) return statusOf(error.code, error.message, token);
+  if (error instanceof KvdError) return statusOf(error, token);
   if (error instanceof ProtoError) return new StatusError(CODE.invalidArgument, error.message);
   return new StatusError(CODE.internal, error instanceof Error ? error.message : String(error));
 }

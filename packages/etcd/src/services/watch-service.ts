@@ -6,16 +6,16 @@
  *     server -> created, then events and progress, at last canceled
  *
  * When the replica cannot go on, the whole stream ends as unavailable. etcd's clients then go on elsewhere with the
- * revision after the last one that they have seen.
+ * revision after the last one that they have seen. That no leader is known ends only streams that ask for one (supervisor.ts).
  */
 import type { TokenId, WatchMessage as KvdMessage, WatchRequest as KvdRequest } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
 import type { DraftOf } from '../codec/message.js';
 import { isEmpty, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
-import { type WatchCreateRequest, WatchRequest, WatchResponse } from '../messages/watch.js';
-import type { Caller, EtcdPorts } from '../ports.js';
-import { type Headers, kvdRevision } from './identity.js';
-import { type Answers, type Conversation, type Method, stream } from './method.js';
+import { type WatchCreateRequest, WatchRequest, WatchResponse } from '../codec/kv-messages.js';
+import type { Caller } from '../ports.js';
+import { kvdRevision } from './identity.js';
+import { type Answers, type Conversation, stream } from './method.js';
 import { status } from './status.js';
 import { Watch, type WatchAnswer } from './watch.js';
 
@@ -25,24 +25,14 @@ const WATCH = 'etcdserverpb.Watch/Watch';
 /** Stands for no watch, or for all of the stream. */
 const NO_WATCH = -1;
 
-export function watchService(headers: Headers, ports: EtcdPorts): readonly Method[] {
-  return [
-    stream(
-      WATCH,
-      ['/v3/watch'],
-      WatchRequest,
-      WatchResponse,
-      (answers, caller) => new WatchStream(answers, caller, headers, ports),
-    ),
-  ];
-}
+/** How often it is looked whether the watches have caught up, while the client waits to hear that. */
+const PROGRESS_MS = 10;
 
 class WatchStream implements Conversation<WatchRequest>, WatchSink {
   readonly token: TokenId;
+  readonly staysWithoutLeader = true;
   readonly #answers: Answers<Response>;
   readonly #caller: Caller;
-  readonly #headers: Headers;
-  readonly #ports: EtcdPorts;
   /** The watches by the ids that the client gave them. */
   readonly #watches = new Map<number, Watch>();
   /** The watches by the ids that the replica knows. */
@@ -50,19 +40,17 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
   #lastInner = 0;
   #nextId = 0;
   #isOver = false;
-  /** The client has asked how far its watches are, and one of them was behind. */
-  #owesProgress = false;
+  /** Runs while the client waits to hear how far its watches are, and one of them is behind. */
+  #progress: NodeJS.Timeout | undefined;
 
-  constructor(answers: Answers<Response>, caller: Caller, headers: Headers, ports: EtcdPorts) {
+  constructor(caller: Caller, answers: Answers<Response>) {
     this.token = caller.token;
     this.#answers = answers;
     this.#caller = caller;
-    this.#headers = headers;
-    this.#ports = ports;
   }
 
   get bufferedBytes(): number {
-    return this.#answers.bufferedBytes;
+    return this.#answers.bufferedBytes();
   }
 
   onMessage(request: WatchRequest): void {
@@ -71,26 +59,24 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     else if (request.progress_request !== null) this.#tellProgress();
   }
 
-  /** The client will open no more watches, but goes on reading. */
-  onEnd(): void {}
-
   onClosed(): void {
-    this.#end(() => undefined);
+    this.#isOver = true;
+    this.#caller.ports.replica.forgetWatches(this);
   }
 
   tell(inner: number, message: KvdMessage): void {
     const isForbidden = message.type === 'ended' && message.code === 'KVD_FORBIDDEN';
-    if (isForbidden) this.#ports.onRefused(this.#caller.remoteAddress, `/${WATCH}`, message.message, true);
+    if (isForbidden)
+      this.#caller.ports.onRefused(this.#caller.remoteAddress, `/${WATCH}`, message.message, true);
     this.#byInner.get(inner)?.onMessage(message);
-    if (this.#owesProgress) this.#tellProgress();
   }
 
   #create(request: WatchCreateRequest): void {
     const asked = request.key.length === 0 ? { ...request, key: SMALLEST_KEY } : request;
     const refusal = this.#whyNot(asked);
     if (refusal !== null) {
-      this.#answers.send({
-        header: this.#headers.now(),
+      this.#answer({
+        revision: null,
         watch_id: NO_WATCH,
         created: true,
         canceled: true,
@@ -103,11 +89,17 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
       open: (fromRevision) =>
         this.#open(watch, { ...rangeOf(asked), fromRevision, previous: request.prev_kv }),
       answer: (answer) => this.#answer(answer),
-      giveUp: () => this.#end(() => this.#answers.end(status('stopped'))),
+      giveUp: () => {
+        if (this.#isOver) return;
+        this.onClosed();
+        this.#answers.end(status('stopped'));
+      },
       close: () => this.#forget(id, watch),
     });
     this.#watches.set(id, watch);
-    watch.begin(request.start_revision === 0 ? 0 : Math.max(1, kvdRevision(request.start_revision)));
+    if (request.start_revision !== 0) watch.begin(Math.max(1, kvdRevision(request.start_revision)));
+    else if (this.#caller.ports.replica.status().leader !== 0) watch.begin(0);
+    else watch.beginHere();
   }
 
   /** Texts of etcd. */
@@ -131,14 +123,14 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     this.#lastInner += 1;
     watch.inner = this.#lastInner;
     this.#byInner.set(watch.inner, watch);
-    this.#ports.onWatch(this.token, this.#caller.remoteAddress, request);
-    this.#ports.replica.watch(this, watch.inner, request);
+    this.#caller.ports.onWatch(this.token, this.#caller.remoteAddress, request);
+    this.#caller.ports.replica.watch(this, watch.inner, request);
   }
 
   #answer({ revision, ...answer }: WatchAnswer): void {
     if (this.#isOver) return;
-    const header = revision === null ? this.#headers.now() : this.#headers.at(revision);
-    this.#answers.send({ header, ...answer });
+    const { headers } = this.#caller;
+    this.#answers.send({ header: revision === null ? headers.now() : headers.at(revision), ...answer });
   }
 
   #cancel(id: number): void {
@@ -146,8 +138,8 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     if (watch === undefined) return;
     watch.cancel();
     this.#forget(id, watch);
-    this.#ports.replica.unwatch(this, watch.inner);
-    this.#answers.send({ header: this.#headers.now(), watch_id: id, canceled: true });
+    this.#caller.ports.replica.unwatch(this, watch.inner);
+    this.#answer({ revision: null, watch_id: id, canceled: true });
   }
 
   #forget(id: number, watch: Watch): void {
@@ -158,15 +150,20 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
   /** Says how far all watches of the stream are, as soon as none of them is behind. */
   #tellProgress(): void {
     const isWhole = [...this.#watches.values()].every((watch) => watch.isWhole);
-    const revision = isWhole ? this.#ports.replica.watchedThrough(this) : null;
-    this.#owesProgress = revision === null;
-    if (revision !== null) this.#answers.send({ header: this.#headers.at(revision), watch_id: NO_WATCH });
-  }
-
-  #end(tell: () => void): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
-    this.#ports.replica.forgetWatches(this);
-    tell();
+    const revision = isWhole ? this.#caller.ports.replica.watchedThrough(this) : null;
+    clearTimeout(this.#progress);
+    if (revision !== null) this.#answer({ revision, watch_id: NO_WATCH });
+    // The replica tells nothing when a watch has caught up without events.
+    else if (!this.#isOver) this.#progress = setTimeout(() => this.#tellProgress(), PROGRESS_MS);
   }
 }
+
+export const WATCHES = [
+  stream(
+    WATCH,
+    '/v3/watch',
+    WatchRequest,
+    WatchResponse,
+    (caller, answers) => new WatchStream(caller, answers),
+  ),
+];

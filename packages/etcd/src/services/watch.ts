@@ -1,14 +1,13 @@
 /** One watch of a stream. Turns what the replica tells into what etcd's clients expect. */
-import type { Entry, KvEvent, Revision, WatchMessage } from '@kvd/protocol';
+import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
 import { rangeOf } from '../kv/ranges.js';
 import { readKey, readRange } from '../kv/reads.js';
-import type { Event } from '../messages/kv.js';
-import type { WatchCreateRequest, WatchResponse } from '../messages/watch.js';
+import type { Event, WatchCreateRequest, WatchResponse } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { etcdRevision } from './identity.js';
-import { asStatus, status, statusOf } from './status.js';
+import { isStatus, statusOf } from './status.js';
 
 type EventDraft = DraftOf<typeof Event>;
 type Told<Type> = Extract<WatchMessage, { type: Type }>;
@@ -29,7 +28,6 @@ export interface WatchMeans {
 }
 
 const EVENT = { put: 0, delete: 1 } as const;
-const ALL_KEYS = { limit: 0, keysOnly: true, countOnly: false, reverse: false } as const;
 
 export class Watch {
   /** The id by which the replica knows the watch. */
@@ -75,6 +73,11 @@ export class Watch {
     this.#means.open(fromRevision);
   }
 
+  /** Begins after the revision that this replica has reached, as etcd always does. */
+  beginHere(): void {
+    this.begin(this.#caller.ports.replica.status().revision + 1);
+  }
+
   /** The client does not want it any more. It may say so before the watch has begun. */
   cancel(): void {
     this.#sayCreated(null);
@@ -85,7 +88,7 @@ export class Watch {
     switch (message.type) {
       case 'created':
         this.#isOpen = true;
-        return this.#sayCreated(this.#fromRevision === 0 ? message.revision : null);
+        return this.#sayCreated(this.#request.start_revision === 0 ? message.revision : null);
       case 'events':
         return this.#onEvents(message);
       case 'progress':
@@ -132,7 +135,8 @@ export class Watch {
     } else if (this.#request.progress_notify && !behind) this.#means.answer({ revision, watch_id: this.#id });
   }
 
-  #onEnded({ code, message, resumeRevision }: Told<'ended'>): void {
+  #onEnded(ending: Told<'ended'>): void {
+    const { code, resumeRevision } = ending;
     const isFirst = !this.#isOpen;
     this.#isOpen = false;
     switch (code) {
@@ -144,8 +148,10 @@ export class Watch {
       case 'KVD_UNAUTHENTICATED':
       case 'KVD_OVERLOADED':
       case 'KVD_BAD_REQUEST':
-        return this.#sayCanceled(statusOf(code, message, this.#caller.token).message);
+        return this.#sayCanceled(statusOf(ending, this.#caller.token).message);
       default:
+        // No leader could say which revision is now.
+        if (isFirst && this.#fromRevision === 0) return this.beginHere();
         return this.#means.giveUp();
     }
   }
@@ -158,22 +164,25 @@ export class Watch {
     const revision = this.#fromRevision;
     this.#sayCreated(null);
     try {
-      const at = { revision, consistency: 'linearizable' } as const;
-      const { entries } = await readRange(this.#caller, { ...rangeOf(this.#request), ...ALL_KEYS }, at);
+      const { entries } = await readRange(
+        this.#caller,
+        { ...rangeOf(this.#request), keysOnly: true },
+        revision,
+      );
       const keys = entries.filter(({ modRevision }) => modRevision === revision).map(({ key }) => key);
-      const put = await Promise.all(keys.map((key) => readKey(this.#caller, key, at)));
+      const put = await Promise.all(keys.map((key) => readKey(this.#caller, key, revision)));
       if (this.#isOver) return;
       this.#onEvents({
         type: 'events',
         previous: revision - 1,
         revision,
         more: false,
-        events: put.flatMap(({ entry }) => (entry === null ? [] : [putOf(entry)])),
+        events: put.flatMap(({ entry }) => (entry === null ? [] : [{ type: 'put', entry, previous: null }])),
       });
       this.begin(revision + 1);
     } catch (error) {
       if (this.#isOver) return;
-      if (asStatus(error).message === status('compacted').message) this.#sayCompacted(revision + 1);
+      if (isStatus(error, 'compacted')) this.#sayCompacted(revision + 1);
       else this.#means.giveUp();
     }
   }
@@ -199,12 +208,8 @@ export class Watch {
   }
 }
 
-function putOf(entry: Entry): KvEvent {
-  return { type: 'put', entry, previous: null };
-}
-
 function eventOf(event: KvEvent): EventDraft {
-  const prev_kv = event.previous === null ? null : keyValue(event.previous);
+  const prev_kv = event.previous && keyValue(event.previous);
   if (event.type === 'put') return { type: EVENT.put, kv: keyValue(event.entry), prev_kv };
   const { key, modRevision } = event;
   return { type: EVENT.delete, kv: { key, mod_revision: etcdRevision(modRevision) }, prev_kv };

@@ -10,6 +10,7 @@ import { type AdmissionRules, admitRequest } from '../http/admission.js';
 import { bindPort } from '../http/bind-port.js';
 import { refuse } from '../http/refuse.js';
 import { DirectorySize } from '../live/directory-size.js';
+import { SocketBytes } from '../metrics/socket-bytes.js';
 import type { Connections } from '../network/connections.js';
 import type { HostPort } from '../options/addresses.js';
 import type { EtcdOptions } from '../options/options.js';
@@ -41,8 +42,10 @@ export interface EtcdMeans {
   readonly trace: Trace;
   readonly dataDirectory: string;
   /** Null: this replica is a witness, which has none. */
-  readonly state: Pick<KvState, 'hashKeys' | 'logins'> | null;
+  readonly state: Pick<KvState, 'hashKeys' | 'logins' | 'rights'> | null;
   readonly isDiskFull: () => boolean;
+  /** Returns the page /metrics. */
+  readonly metrics: () => Promise<string>;
   readonly door: Door;
   /** Decides which requests over HTTP/1.1 are taken. */
   readonly admission: AdmissionRules;
@@ -50,6 +53,7 @@ export interface EtcdMeans {
 }
 
 export class EtcdDoor {
+  readonly bytes = new SocketBytes();
   readonly #server: EtcdServer;
   readonly #tls: TlsPort | null;
   readonly #addresses: EtcdAddresses;
@@ -121,6 +125,8 @@ export class EtcdDoor {
         trace.event('warn', 'request-refused', { remoteAddress, method: called, reason, suppressed });
       },
       onKnown: (socket, token) => means.connections.know(socket, token),
+      rightsChanges: () => means.state?.rights.changes ?? 0,
+      metrics: means.metrics,
       diskBytes: () => size.read(performance.now()),
       diskFreeBytes: () => freeBytes(means.dataDirectory),
       fullMembers: () => fullDisks.members(),
@@ -131,8 +137,11 @@ export class EtcdDoor {
     });
     server.server.maxConnections = means.connections.acceptedMax;
     tls?.guard(server.server);
-    server.server.on('connection', (socket: Socket) => means.connections.add(socket));
     const door = new EtcdDoor(server, tls, addresses, fullDisks, logins);
+    server.server.on('connection', (socket: Socket) => {
+      means.connections.add(socket);
+      door.bytes.add(socket);
+    });
     try {
       await bindPort({ listen: (where) => listenOn(server.server, where) }, listen, trace);
     } catch (error) {

@@ -61,7 +61,7 @@ export const DEFAULT_HTTP_LIMITS: HttpLimits = {
   listingWaitMs: 10_000,
   headersMs: 10_000,
   requestMs: 60_000,
-  idleMs: 60_000,
+  idleMs: 75_000,
   checkMs: 1_000,
 };
 

@@ -2,10 +2,11 @@
  * Collects the metrics that /metrics shows. Each daemon has a registry of its own, so that several can run in
  * one process. Values that change often are counted in plain numbers. Values that others know are read at
  * each scrape.
+ *
+ * The port of the etcd API has a page of its own, with the names that etcd's dashboards and alerts use.
  */
-import type { MemberRole } from '@kvd/paxos';
-import type { PaxosRole, ReplicaStatus } from '@kvd/replica';
-import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import type { ReplicaStatus } from '@kvd/replica';
+import { Counter, exponentialBuckets, Gauge, Histogram, Registry } from 'prom-client';
 import type { StorageObserver } from '../storage/observed-storage.js';
 import type { Room } from '../storage/disk-room.js';
 import { openFiles, openFilesMax } from '../http/open-files.js';
@@ -14,13 +15,15 @@ import type { PeerStats } from '@kvd/transport';
 import type { TlsFacts } from '../tls/certificates.js';
 import { PAXOS_ROLES } from '../options/option-table.js';
 import type { RequestMeter } from './request-meter.js';
+import type { ByteTotals } from './socket-bytes.js';
 
 /** Values that are read at each scrape. */
 export interface MetricSources {
   readonly status: () => ReplicaStatus;
   readonly chaosKills: () => number;
   readonly httpRequests: () => number;
-  readonly clients: () => ClientTraffic;
+  /** The traffic of WebSocket clients. */
+  readonly clients: () => ByteTotals & { readonly connections: number };
   readonly peers: () => readonly PeerStats[];
   /** The value of ReplicaApi.slowMs. */
   readonly slowMs: () => number;
@@ -31,340 +34,349 @@ export interface MetricSources {
   readonly keys?: () => number;
   /** Null: no other replica has told its time. */
   readonly clockOffsetMs: () => number | null;
+  /** The bytes on the port of the etcd API; undefined: there is none. */
+  readonly etcdBytes: () => ByteTotals | undefined;
   /** Undefined: without TLS. */
   readonly tls?: () => TlsFacts;
 }
 
-/** The traffic of WebSocket clients. */
-export interface ClientTraffic {
-  readonly connections: number;
-  /** Bytes since the start of the daemon. */
-  readonly bytesIn: number;
-  readonly bytesOut: number;
-}
+/** A number, or readings by the values of the next label. Undefined counts as 0. */
+type Reading = number | boolean | undefined | { readonly [label: string]: Reading };
 
-const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'] as const;
-const MEMBER_ROLES: readonly MemberRole[] = ['voter', 'learner', 'witness'];
+/**
+ * A metric that is read at each scrape. The names of its labels follow its own, with blanks between. It is a counter if its
+ * name ends with `_total`.
+ */
+type Row = readonly [names: string, help: string, read: (now: ReplicaStatus) => Reading];
+
+const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'];
+const MEMBER_ROLES = ['voter', 'learner', 'witness'];
+const PARTS = ['log', 'state'];
+const SLOW = 'How long a synced write of the log takes, stalls included';
 const LAG_BUCKETS_SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
 
+const ETCD_BUCKETS_SECONDS = exponentialBuckets(0.001, 2, 14);
+
 export class Metrics {
-  readonly #registry = new Registry();
-  readonly #sources: MetricSources;
-  readonly #leaderChanges: Counter;
-  readonly #lags: Histogram;
+  readonly #own = new Registry();
+  readonly #etcd = new Registry();
+  readonly #status: MetricSources['status'];
+  readonly #lags = this.#histogram(
+    'kvd_event_loop_lag_seconds',
+    'Delay of the event loop',
+    LAG_BUCKETS_SECONDS,
+  );
+  readonly #writes = this.#timings(
+    'kvd_log_write_seconds',
+    'etcd_disk_wal_fsync_duration_seconds',
+    'Synced writes of the log',
+  );
+  readonly #flushes = this.#timings(
+    'kvd_state_flush_seconds',
+    'etcd_disk_backend_commit_duration_seconds',
+    'Synced flushes of the state',
+  );
+  readonly #counts = { leaders: 0, elections: 0, entries: 0, bytes: 0, failures: { log: 0, state: 0 } };
   /** The status of the replica at this scrape. */
   #now: ReplicaStatus;
+
   /** Gets the writes of the stores. */
-  readonly storage: Omit<StorageObserver, 'logWriting'>;
+  readonly storage: Omit<StorageObserver, 'logWriting'> = {
+    logWritten: (entries, bytes, seconds) => {
+      this.#writes(seconds);
+      this.#counts.entries += entries;
+      this.#counts.bytes += bytes;
+    },
+    stateFlushed: this.#flushes,
+    failed: (part) => {
+      this.#counts.failures[part] += 1;
+    },
+  };
 
   constructor(replicaId: number, version: string, meter: RequestMeter, sources: MetricSources) {
-    this.#sources = sources;
+    this.#status = sources.status;
     this.#now = sources.status();
-    this.#registry.setDefaultLabels({ replica: String(replicaId) });
-    this.#registry.registerMetric(meter.histogram);
-    this.#leaderChanges = this.#counter('kvd_leader_changes_total', 'Changes of the leader, as known here');
-    this.#gauge('kvd_info', 'Always 1', (gauge) => gauge.set({ version, node: process.version }, 1), [
-      'version',
-      'node',
-    ]);
-    this.#lags = this.#histogram(
-      'kvd_event_loop_lag_seconds',
-      'Delay of the event loop',
-      LAG_BUCKETS_SECONDS,
+    this.#own.setDefaultLabels({ replica: String(replicaId) });
+    this.#own.registerMetric(meter.histogram);
+    const counts = this.#counts;
+    const { room, clients, slowMs, keys, tls, etcdBytes } = sources;
+    const ofPeers = (read: (stats: PeerStats) => Reading) => (): Reading =>
+      Object.fromEntries(sources.peers().map((stats) => [stats.id, read(stats)]));
+    const startSeconds = Date.now() / 1e3 - process.uptime();
+    const filesMax = openFilesMax();
+
+    this.#add(
+      [this.#own],
+      [
+        ['kvd_info version node', 'Always 1', () => ({ [version]: { [process.version]: 1 } })],
+        [
+          'kvd_role role',
+          '1 for the role that this replica has',
+          (now) => byName(ROLES, (role) => role === now.role),
+        ],
+        ['kvd_ready', '1 when linearizable requests can be answered', (now) => now.ready],
+        ['kvd_leader', 'Id of the leader, as known here; 0: none', (now) => now.leader],
+        ['kvd_leader_changes_total', 'Changes of the leader, as known here', () => counts.leaders],
+        [
+          'kvd_elections_won_total',
+          'Times that this replica became the leader, and none had handed over',
+          () => counts.elections,
+        ],
+        [
+          'kvd_members role',
+          'Members of the configuration',
+          (now) => byName(MEMBER_ROLES, (name) => now.members.filter(({ role }) => role === name).length),
+        ],
+        [
+          'kvd_peers_connected',
+          'Other members that this replica is connected to',
+          (now) => now.members.filter(({ id, connected }) => id !== now.id && connected).length,
+        ],
+        [
+          'kvd_chosen_through_slot',
+          'Every slot up to this one is chosen and known here',
+          (now) => now.chosenThrough,
+        ],
+        [
+          'kvd_applied_through_slot',
+          'Every slot up to this one is applied here',
+          (now) => now.appliedThrough,
+        ],
+        ['kvd_cut_through_slot', 'Slots up to this one are no longer in the log', (now) => now.cutThrough],
+        ['kvd_revision', 'Latest revision', (now) => now.revision],
+        ['kvd_pending_requests', 'Requests that wait for an answer', (now) => now.pendingRequests],
+        ['kvd_http_requests_active', 'HTTP requests being worked on', sources.httpRequests],
+        ['kvd_replica_slow_seconds', SLOW, () => slowMs() / 1e3],
+        ['kvd_replica_slow_ms', `${SLOW}: kvd_replica_slow_seconds in ms`, slowMs],
+        [
+          'kvd_chaos_down role',
+          '1 while chaos keeps the role down',
+          (now) => byName(PAXOS_ROLES, (role) => now.down.includes(role)),
+        ],
+        ['kvd_chaos_kills_total', 'Roles killed by chaos', sources.chaosKills],
+        // No comparison with NaN is true, so what is not known raises no alert.
+        [
+          'kvd_clock_offset_seconds',
+          "By how much this machine's clock is ahead of the others'",
+          () => (sources.clockOffsetMs() ?? Number.NaN) / 1e3,
+        ],
+        [
+          'kvd_disk_free_bytes',
+          'Free bytes on the disk of the data directory',
+          () => room().disk?.freeBytes ?? Number.NaN,
+        ],
+        [
+          'kvd_disk_total_bytes',
+          'Size of the disk of the data directory',
+          () => room().disk?.totalBytes ?? Number.NaN,
+        ],
+        [
+          'kvd_disk_reserve_used',
+          '1 while the disk is full and the replica lives on its reserve',
+          () => room().livesOnReserve,
+        ],
+        ['kvd_data_bytes', 'Bytes of the files in the data directory', () => room().dataBytes],
+        [
+          'kvd_damage_repaired part',
+          'Damaged parts of the data directory that were set aside or rebuilt; until somebody deletes its file `repairs`',
+          () => byName(PARTS, (name) => room().repairs.filter(({ part }) => part === name).length),
+        ],
+        ['kvd_storage_failures_total part', 'Failed writes and reloads', () => counts.failures],
+        [
+          'kvd_log_written_entries_total',
+          'Accepted entries in synced writes of the log',
+          () => counts.entries,
+        ],
+        [
+          'kvd_log_written_bytes_total',
+          'Bytes of the batches in synced writes of the log',
+          () => counts.bytes,
+        ],
+        ['kvd_client_connections', 'WebSocket clients connected', () => clients().connections],
+        [
+          'kvd_client_bytes_total direction',
+          'Bytes on the connections of WebSocket clients',
+          () => ({ in: clients().bytesIn, out: clients().bytesOut }),
+        ],
+        [
+          'kvd_peer_frames_total peer direction',
+          'WebSocket frames between replicas; each has one or more messages',
+          ofPeers((peer) => ({ in: peer.framesReceived, out: peer.framesSent })),
+        ],
+        [
+          'kvd_peer_bytes_total peer direction',
+          'Bytes in frames between replicas',
+          ofPeers((peer) => ({ in: peer.bytesReceived, out: peer.bytesSent })),
+        ],
+        [
+          'kvd_peer_messages_total peer direction',
+          'Messages in frames between replicas',
+          ofPeers((peer) => ({ in: peer.messagesReceived, out: peer.messagesSent })),
+        ],
+        [
+          'kvd_peer_dropped_total peer reason',
+          'Messages not sent, because the link was down or too many waited',
+          ofPeers((peer) => ({ down: peer.droppedDown, full: peer.droppedFull })),
+        ],
+        // These have the names that dashboards for Node.js expect.
+        [
+          'nodejs_heap_size_used_bytes',
+          'Memory of the JavaScript heap',
+          () => process.memoryUsage().heapUsed,
+        ],
+        [
+          'nodejs_eventloop_lag_seconds quantile',
+          'Lag of the event loop in the last minute or two',
+          () => {
+            const { p50, p99, max } = sources.recentLag();
+            return { 0.5: p50, 0.99: p99, 1: max };
+          },
+        ],
+      ],
     );
-    this.storage = this.#storageMetrics();
-    this.#replicaGauges();
-    this.#roomGauges(sources.room);
-    const { keys, clockOffsetMs } = sources;
-    if (keys !== undefined) this.#gauge('kvd_keys', 'Keys that exist', (gauge) => gauge.set(keys()));
-    this.#gauge(
-      'kvd_clock_offset_seconds',
-      "By how much this machine's clock is ahead of the others'",
-      (gauge) => gauge.set((clockOffsetMs() ?? Number.NaN) / 1e3),
+    if (keys !== undefined) this.#add([this.#own], [['kvd_keys', 'Keys that exist', keys]]);
+    if (tls !== undefined)
+      this.#add(
+        [this.#own],
+        [
+          [
+            'kvd_tls_expiry_timestamp_seconds of',
+            'Unix time at which the certificate and the CA expire',
+            () => ({
+              certificate: Date.parse(tls().certExpires) / 1e3,
+              ca: Date.parse(tls().caExpires) / 1e3,
+            }),
+          ],
+          ['kvd_plain_connections', 'Open connections without TLS', () => tls().plainConnections],
+        ],
+      );
+    this.#add(
+      [this.#own, this.#etcd],
+      [
+        ['process_start_time_seconds', 'Unix time of the start', () => startSeconds],
+        [
+          'process_cpu_seconds_total',
+          'CPU time used',
+          () => {
+            const { user, system } = process.cpuUsage();
+            return (user + system) / 1e6;
+          },
+        ],
+        ['process_resident_memory_bytes', 'Memory held', () => process.memoryUsage.rss()],
+        ['process_open_fds', 'Open files and connections', openFiles],
+        ['process_max_fds', 'How many may be open', () => filesMax],
+      ],
     );
-    this.#trafficCounters();
-    if (sources.tls !== undefined) this.#tlsGauges(sources.tls);
-    this.#processMetrics();
+    this.#add(
+      [this.#etcd],
+      [
+        ['etcd_server_id server_id', 'Always 1', () => ({ [replicaId.toString(16)]: 1 })],
+        ['etcd_server_has_leader', '1 when a leader is known', (now) => now.leader !== 0],
+        ['etcd_server_is_leader', '1 at the leader', (now) => now.leader === now.id],
+        ['etcd_server_leader_changes_seen_total', 'kvd_leader_changes_total', () => counts.leaders],
+        ['etcd_server_proposals_committed_total', 'kvd_chosen_through_slot', (now) => now.chosenThrough],
+        ['etcd_server_proposals_applied_total', 'kvd_applied_through_slot', (now) => now.appliedThrough],
+        ['etcd_server_proposals_pending', 'kvd_pending_requests', (now) => now.pendingRequests],
+        [
+          'etcd_server_proposals_failed_total',
+          'Changes that were answered without a known outcome',
+          () => meter.undecided,
+        ],
+        [
+          'etcd_server_quota_backend_bytes',
+          'kvd_data_bytes and kvd_disk_free_bytes together',
+          () => room().dataBytes + (room().disk?.freeBytes ?? Number.NaN),
+        ],
+        ['etcd_mvcc_db_total_size_in_bytes', 'kvd_data_bytes', () => room().dataBytes],
+        ['etcd_mvcc_db_total_size_in_use_in_bytes', 'kvd_data_bytes', () => room().dataBytes],
+        [
+          'etcd_network_client_grpc_received_bytes_total',
+          'Bytes that came in at this port',
+          () => etcdBytes()?.bytesIn,
+        ],
+        [
+          'etcd_network_client_grpc_sent_bytes_total',
+          'Bytes that went out at this port',
+          () => etcdBytes()?.bytesOut,
+        ],
+        [
+          'etcd_network_peer_received_bytes_total From',
+          'Bytes from other replicas',
+          ofPeers((peer) => peer.bytesReceived),
+        ],
+        [
+          'etcd_network_peer_sent_bytes_total To',
+          'Bytes to other replicas',
+          ofPeers((peer) => peer.bytesSent),
+        ],
+        [
+          'etcd_network_peer_sent_failures_total To',
+          'Messages not sent',
+          ofPeers((peer) => peer.droppedDown + peer.droppedFull),
+        ],
+      ],
+    );
   }
 
-  leaderChanged(): void {
-    this.#leaderChanges.inc();
+  /** `isWon`: this replica leads now, and no leader has handed over to it. */
+  leaderChanged(isWon: boolean): void {
+    this.#counts.leaders += 1;
+    if (isWon) this.#counts.elections += 1;
   }
 
   loopLagged(seconds: number): void {
     this.#lags.observe(seconds);
   }
 
-  /** Returns the whole page. */
-  text(): Promise<string> {
-    this.#now = this.#sources.status();
-    return this.#registry.metrics();
+  /** Returns the whole page of a port. */
+  text(port: 'own' | 'etcd' = 'own'): Promise<string> {
+    this.#now = this.#status();
+    return (port === 'own' ? this.#own : this.#etcd).metrics();
   }
 
   close(): void {
-    this.#registry.clear();
+    this.#own.clear();
+    this.#etcd.clear();
   }
 
-  #counter(name: string, help: string, labelNames: string[] = []): Counter {
-    return new Counter({ name, help, labelNames, registers: [this.#registry] });
+  #histogram(name: string, help: string, buckets: number[], registry = this.#own): Histogram {
+    return new Histogram({ name, help, buckets, registers: [registry] });
   }
 
-  #histogram(name: string, help: string, buckets: number[]): Histogram {
-    return new Histogram({ name, help, buckets, registers: [this.#registry] });
-  }
-
-  #gauge(name: string, help: string, collect: (gauge: Gauge) => void, labelNames: string[] = []): void {
-    const gauge: Gauge = new Gauge({
-      name,
-      help,
-      labelNames,
-      registers: [this.#registry],
-      collect: () => collect(gauge),
-    });
-  }
-
-  /** Registers a counter whose total is kept elsewhere. */
-  #total(
-    name: string,
-    help: string,
-    collect: (set: (total: number, labels?: Record<string, string>) => void) => void,
-    labelNames: string[] = [],
-  ): void {
-    const counter: Counter = new Counter({
-      name,
-      help,
-      labelNames,
-      registers: [this.#registry],
-      collect: () => {
-        counter.reset();
-        collect((total, labels = {}) => counter.inc(labels, total));
-      },
-    });
-  }
-
-  #storageMetrics(): Omit<StorageObserver, 'logWriting'> {
-    const writes = this.#histogram(
-      'kvd_log_write_seconds',
-      'Synced writes of the log',
-      WRITE_BUCKETS_SECONDS,
-    );
-    const entries = this.#counter(
-      'kvd_log_written_entries_total',
-      'Accepted entries in synced writes of the log',
-    );
-    const bytes = this.#counter(
-      'kvd_log_written_bytes_total',
-      'Bytes of the batches in synced writes of the log',
-    );
-    const flushes = this.#histogram(
-      'kvd_state_flush_seconds',
-      'Synced flushes of the state',
-      WRITE_BUCKETS_SECONDS,
-    );
-    const failures = this.#counter('kvd_storage_failures_total', 'Failed writes and reloads', ['part']);
-    // An alert on an increase sees the first failure only if there was a 0 before.
-    for (const part of ['log', 'state'] as const) failures.inc({ part }, 0);
-    return {
-      logWritten(entryCount, byteCount, seconds) {
-        writes.observe(seconds);
-        entries.inc(entryCount);
-        bytes.inc(byteCount);
-      },
-      stateFlushed: (seconds) => flushes.observe(seconds),
-      failed: (part) => failures.inc({ part }),
+  /** Returns what notes a time on both pages. */
+  #timings(name: string, etcdName: string, help: string): (seconds: number) => void {
+    const own = this.#histogram(name, help, WRITE_BUCKETS_SECONDS);
+    const etcd = this.#histogram(etcdName, help, ETCD_BUCKETS_SECONDS, this.#etcd);
+    return (seconds) => {
+      own.observe(seconds);
+      etcd.observe(seconds);
     };
   }
 
-  #replicaGauges(): void {
-    const { chaosKills, httpRequests, slowMs } = this.#sources;
-    const simple: readonly (readonly [string, string, (now: ReplicaStatus) => number])[] = [
-      [
-        'kvd_chosen_through_slot',
-        'Every slot up to this one is chosen and known here',
-        (now) => now.chosenThrough,
-      ],
-      ['kvd_applied_through_slot', 'Every slot up to this one is applied here', (now) => now.appliedThrough],
-      ['kvd_cut_through_slot', 'Slots up to this one are no longer in the log', (now) => now.cutThrough],
-      ['kvd_revision', 'Latest revision', (now) => now.revision],
-      ['kvd_leader', 'Id of the leader, as known here; 0: none', (now) => now.leader],
-      ['kvd_ready', '1 when linearizable requests can be answered', (now) => (now.ready ? 1 : 0)],
-      ['kvd_pending_requests', 'Requests that wait for an answer', (now) => now.pendingRequests],
-      [
-        'kvd_peers_connected',
-        'Other members that this replica is connected to',
-        (now) => now.members.filter((member) => member.id !== now.id && member.connected).length,
-      ],
-    ];
-    for (const [name, help, read] of simple) this.#gauge(name, help, (gauge) => gauge.set(read(this.#now)));
-    this.#gauge(
-      'kvd_role',
-      '1 for the role that this replica has',
-      (gauge) => {
-        const { role } = this.#now;
-        for (const name of ROLES) gauge.set({ role: name }, name === role ? 1 : 0);
-      },
-      ['role'],
-    );
-    this.#gauge(
-      'kvd_members',
-      'Members of the configuration',
-      (gauge) => {
-        const { members } = this.#now;
-        for (const role of MEMBER_ROLES)
-          gauge.set({ role }, members.filter((member) => member.role === role).length);
-      },
-      ['role'],
-    );
-    const slow = 'How long a synced write of the log takes, stalls included';
-    this.#gauge('kvd_replica_slow_seconds', slow, (gauge) => gauge.set(slowMs() / 1e3));
-    this.#gauge('kvd_replica_slow_ms', `${slow}: kvd_replica_slow_seconds in ms`, (gauge) =>
-      gauge.set(slowMs()),
-    );
-    this.#gauge(
-      'kvd_chaos_down',
-      '1 while chaos keeps the role down',
-      (gauge) => {
-        const down: readonly PaxosRole[] = this.#now.down;
-        for (const role of PAXOS_ROLES) gauge.set({ role }, down.includes(role) ? 1 : 0);
-      },
-      ['role'],
-    );
-    this.#total('kvd_chaos_kills_total', 'Roles killed by chaos', (set) => set(chaosKills()));
-    this.#gauge('kvd_http_requests_active', 'HTTP requests being worked on', (gauge) =>
-      gauge.set(httpRequests()),
-    );
-  }
-
-  #roomGauges(room: () => Room): void {
-    // No comparison with NaN is true, so that an unknown disk raises no alert.
-    const ofDisk = (name: string, help: string, field: keyof NonNullable<Room['disk']>): void =>
-      this.#gauge(name, help, (gauge) => gauge.set(room().disk?.[field] ?? Number.NaN));
-    ofDisk('kvd_disk_free_bytes', 'Free bytes on the disk of the data directory', 'freeBytes');
-    ofDisk('kvd_disk_total_bytes', 'Size of the disk of the data directory', 'totalBytes');
-    this.#gauge(
-      'kvd_disk_reserve_used',
-      '1 while the disk is full and the replica lives on its reserve',
-      (gauge) => gauge.set(room().livesOnReserve ? 1 : 0),
-    );
-    this.#gauge(
-      'kvd_damage_repaired',
-      'Damaged parts of the data directory that starts have set aside; until somebody deletes its file `repairs`',
-      (gauge) => {
-        for (const part of ['log', 'state'] as const)
-          gauge.set({ part }, room().repairs.filter((repair) => repair.part === part).length);
-      },
-      ['part'],
-    );
-    this.#gauge('kvd_data_bytes', 'Bytes of the files in the data directory', (gauge) =>
-      gauge.set(room().dataBytes),
-    );
-  }
-
-  #trafficCounters(): void {
-    const { clients, peers } = this.#sources;
-    this.#gauge('kvd_client_connections', 'WebSocket clients connected', (gauge) => {
-      gauge.set(clients().connections);
-    });
-    this.#total(
-      'kvd_client_bytes_total',
-      'Bytes on the connections of WebSocket clients',
-      (set) => {
-        const { bytesIn, bytesOut } = clients();
-        set(bytesIn, { direction: 'in' });
-        set(bytesOut, { direction: 'out' });
-      },
-      ['direction'],
-    );
-    const ofPeers = (
-      name: string,
-      help: string,
-      label: string,
-      read: (stats: PeerStats) => Readonly<Record<string, number>>,
-    ): void => {
-      this.#total(
+  #add(registers: Registry[], rows: readonly Row[]): void {
+    for (const [names, help, read] of rows) {
+      const [name = '', ...labelNames] = names.split(' ');
+      const tell = (reading: Reading, labels: readonly string[]): void => {
+        if (typeof reading === 'object')
+          for (const [label, each] of Object.entries(reading)) tell(each, [...labels, label]);
+        else metric.labels(...labels).inc(Number(reading ?? 0));
+      };
+      const collect = (): void => {
+        metric.reset();
+        tell(read(this.#now), []);
+      };
+      const metric: Counter | Gauge = new (name.endsWith('_total') ? Counter : Gauge)({
         name,
         help,
-        (set) => {
-          for (const stats of peers()) {
-            const peer = String(stats.id);
-            for (const [value, total] of Object.entries(read(stats))) set(total, { peer, [label]: value });
-          }
-        },
-        ['peer', label],
-      );
-    };
-    ofPeers(
-      'kvd_peer_frames_total',
-      'WebSocket frames between replicas; each has one or more messages',
-      'direction',
-      (stats) => ({
-        in: stats.framesReceived,
-        out: stats.framesSent,
-      }),
-    );
-    ofPeers('kvd_peer_bytes_total', 'Bytes in frames between replicas', 'direction', (stats) => ({
-      in: stats.bytesReceived,
-      out: stats.bytesSent,
-    }));
-    ofPeers('kvd_peer_messages_total', 'Messages in frames between replicas', 'direction', (stats) => ({
-      in: stats.messagesReceived,
-      out: stats.messagesSent,
-    }));
-    ofPeers(
-      'kvd_peer_dropped_total',
-      'Messages not sent, because the link was down or too many waited',
-      'reason',
-      (stats) => ({
-        down: stats.droppedDown,
-        full: stats.droppedFull,
-      }),
-    );
+        labelNames,
+        registers,
+        collect,
+      });
+    }
   }
+}
 
-  #tlsGauges(facts: () => TlsFacts): void {
-    this.#gauge(
-      'kvd_tls_expiry_timestamp_seconds',
-      'Unix time at which the certificate and the CA expire',
-      (gauge) => {
-        const { certExpires, caExpires } = facts();
-        gauge.set({ of: 'certificate' }, Date.parse(certExpires) / 1e3);
-        gauge.set({ of: 'ca' }, Date.parse(caExpires) / 1e3);
-      },
-      ['of'],
-    );
-    this.#gauge('kvd_plain_connections', 'Open connections without TLS', (gauge) => {
-      gauge.set(facts().plainConnections);
-    });
-  }
-
-  /** Uses the names that dashboards for Node.js expect. */
-  #processMetrics(): void {
-    const started = Date.now() / 1e3 - process.uptime();
-    this.#gauge('process_start_time_seconds', 'Unix time of the start', (gauge) => gauge.set(started));
-    this.#total('process_cpu_seconds_total', 'CPU time used', (set) => {
-      const { user, system } = process.cpuUsage();
-      set((user + system) / 1e6);
-    });
-    this.#gauge('process_resident_memory_bytes', 'Memory held', (gauge) =>
-      gauge.set(process.memoryUsage.rss()),
-    );
-    this.#gauge('process_open_fds', 'Open files and connections', (gauge) => gauge.set(openFiles()));
-    const filesMax = openFilesMax();
-    this.#gauge('process_max_fds', 'How many may be open', (gauge) => gauge.set(filesMax));
-    this.#gauge('nodejs_heap_size_used_bytes', 'Memory of the JavaScript heap', (gauge) =>
-      gauge.set(process.memoryUsage().heapUsed),
-    );
-    this.#gauge(
-      'nodejs_eventloop_lag_seconds',
-      'Lag of the event loop in the last minute or two',
-      (gauge) => {
-        const { p50, p99, max } = this.#sources.recentLag();
-        gauge.set({ quantile: '0.5' }, p50);
-        gauge.set({ quantile: '0.99' }, p99);
-        gauge.set({ quantile: '1' }, max);
-      },
-      ['quantile'],
-    );
-  }
+function byName<Name extends string>(names: readonly Name[], read: (name: Name) => Reading): Reading {
+  return Object.fromEntries(names.map((name) => [name, read(name)]));
 }

@@ -6,7 +6,7 @@
 import { performance } from 'node:perf_hooks';
 import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
-import { Histogram, type HistogramConfiguration } from 'prom-client';
+import { Histogram } from 'prom-client';
 
 const TYPES = [
   'mutate',
@@ -29,10 +29,13 @@ const RESULTS = ['ok', 'refused', 'unknown'] as const;
 const BOUNDS_SECONDS = [
   0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1, 2, 4, 8, 16,
 ] as const;
-const TYPE_COUNT = 12;
+const TYPE_COUNT = TYPES.length;
 /** The fewest places for requests that one client has under way. */
 const PLACES_MIN = 16;
 const PLACES_MAX = 16_384;
+
+const NAME = 'kvd_request_seconds';
+const HELP = 'Requests of clients of this replica, from arrival to answer, by type and result';
 
 type LabelName = 'type' | 'result';
 
@@ -41,14 +44,6 @@ interface Series {
   /** Counts by bound, and at the end those above the last bound. */
   readonly counts: Float64Array;
   sumSeconds: number;
-}
-
-/** A line of the metrics page, as prom-client's registry takes it. */
-interface Sample {
-  readonly metricName: string;
-  readonly sharedLabels: Readonly<Record<LabelName, string>>;
-  readonly labels: { readonly le?: number | string };
-  readonly value: number;
 }
 
 /** Counts of answered requests since the start. */
@@ -66,45 +61,26 @@ export interface Tally {
 
 /** Looks like a histogram of prom-client, but keeps its own counts. */
 class RequestHistogram extends Histogram<LabelName> {
-  readonly #series: readonly Series[];
-  readonly #name: string;
-  readonly #help: string;
+  readonly #series: readonly Series[] = TYPES.flatMap((type) =>
+    RESULTS.map((result) => ({
+      labels: { type, result },
+      counts: new Float64Array(BOUNDS_SECONDS.length + 1),
+      sumSeconds: 0,
+    })),
+  );
 
-  constructor(config: HistogramConfiguration<LabelName>) {
-    super({ ...config, labelNames: ['type', 'result'], buckets: [...BOUNDS_SECONDS] });
-    this.#name = config.name;
-    this.#help = config.help;
-    this.#series = TYPES.flatMap((type) =>
-      RESULTS.map((result) => ({
-        labels: { type, result },
-        counts: new Float64Array(BOUNDS_SECONDS.length + 1),
-        sumSeconds: 0,
-      })),
+  constructor() {
+    super({ name: NAME, help: HELP, labelNames: ['type', 'result'], registers: [] });
+  }
+
+  /** How many requests of these types and results were recorded in each bucket. */
+  times(types: readonly string[] = TYPES, results: readonly string[] = RESULTS): number[] {
+    const series = this.#series.filter(
+      ({ labels }) => types.includes(labels.type) && results.includes(labels.result),
     );
-  }
-
-  /** How many requests were recorded. */
-  get total(): number {
-    let total = 0;
-    for (const { counts } of this.#series) for (const count of counts) total += count;
-    return total;
-  }
-
-  get tally(): Tally {
-    const times = Array.from({ length: BOUNDS_SECONDS.length + 1 }, () => 0);
-    const countOf = (...types: readonly string[]): number => {
-      let sum = 0;
-      for (const { labels, counts } of this.#series) {
-        if (!types.includes(labels.type)) continue;
-        for (const [i, count] of counts.entries()) {
-          times[i] = (times[i] ?? 0) + count;
-          sum += count;
-        }
-      }
-      return sum;
-    };
-    const [changes, reads] = [countOf('mutate'), countOf('get', 'scan')];
-    return { changes, reads, boundsMs: BOUNDS_SECONDS.map((seconds) => seconds * 1e3), times };
+    return Array.from({ length: BOUNDS_SECONDS.length + 1 }, (_, i) =>
+      sumOf(series.map(({ counts }) => counts[i] ?? 0)),
+    );
   }
 
   record(type: number, result: number, seconds: number): void {
@@ -118,62 +94,61 @@ class RequestHistogram extends Histogram<LabelName> {
 
   /** Called by prom-client's registry and by its own get(). */
   getForPromString(): Promise<object> {
-    const values = this.#series.flatMap((series) => this.#valuesOf(series));
-    return Promise.resolve({
-      name: this.#name,
-      help: this.#help,
-      type: 'histogram',
-      values,
-      aggregator: 'sum',
+    const values = this.#series.flatMap(({ labels: sharedLabels, counts, sumSeconds }) => {
+      const sample = (suffix: string, value: number, labels = {}): object => ({
+        metricName: `${NAME}_${suffix}`,
+        sharedLabels,
+        labels,
+        value,
+      });
+      let total = 0;
+      const buckets = [...counts].map((count, i) =>
+        sample('bucket', (total += count), { le: BOUNDS_SECONDS[i] ?? '+Inf' }),
+      );
+      return [...buckets, sample('sum', sumSeconds), sample('count', total)];
     });
-  }
-
-  #valuesOf({ labels, counts, sumSeconds }: Series): readonly Sample[] {
-    const sample = (suffix: string, own: Sample['labels'], value: number): Sample => ({
-      metricName: `${this.#name}_${suffix}`,
-      sharedLabels: labels,
-      labels: own,
-      value,
-    });
-    let total = 0;
-    const buckets = [...counts].map((count, i) => {
-      total += count;
-      return sample('bucket', { le: BOUNDS_SECONDS[i] ?? '+Inf' }, total);
-    });
-    return [...buckets, sample('sum', {}, sumSeconds), sample('count', {}, total)];
+    return Promise.resolve({ name: NAME, help: HELP, type: 'histogram', values, aggregator: 'sum' });
   }
 }
 
+function sumOf(counts: readonly number[]): number {
+  return counts.reduce((sum, count) => sum + count, 0);
+}
+
 export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> {
-  readonly histogram: Histogram<LabelName>;
-  readonly #histogram: RequestHistogram;
+  readonly histogram = new RequestHistogram();
   readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
   readonly #clock = new TurnClock();
   readonly #sinks = new WeakMap<ReplySink, TimedSink>();
 
   constructor(replica: Pick<ReplicaApi, 'request' | 'forgetSink'>) {
     this.#replica = replica;
-    this.#histogram = new RequestHistogram({
-      name: 'kvd_request_seconds',
-      help: 'Requests of clients of this replica, from arrival to answer, by type and result',
-      registers: [],
-    });
-    this.histogram = this.#histogram;
   }
 
   /** How many requests have been answered. */
   get answered(): number {
-    return this.#histogram.total;
+    return sumOf(this.histogram.times());
+  }
+
+  /** How many changes were answered without a known outcome. */
+  get undecided(): number {
+    return sumOf(this.histogram.times(['mutate'], ['unknown']));
   }
 
   get tally(): Tally {
-    return this.#histogram.tally;
+    const { histogram } = this;
+    return {
+      changes: sumOf(histogram.times(['mutate'])),
+      reads: sumOf(histogram.times(['get', 'scan'])),
+      boundsMs: BOUNDS_SECONDS.map((seconds) => seconds * 1e3),
+      times: histogram.times(['mutate', 'get', 'scan']),
+    };
   }
 
   request(sink: ReplySink, requestId: number, request: Request): void {
     let timed = this.#sinks.get(sink);
     if (timed === undefined) {
-      timed = new TimedSink(sink, this.#histogram, this.#clock);
+      timed = new TimedSink(sink, this.histogram, this.#clock);
       this.#sinks.set(sink, timed);
     }
     timed.begin(requestId, TYPES.indexOf(request.type));

@@ -1,6 +1,11 @@
 /** Adds up the bytes that Node.js counts on sockets, also on closed ones. */
 import type { Socket } from 'node:net';
 
+export interface ByteTotals {
+  readonly bytesIn: number;
+  readonly bytesOut: number;
+}
+
 export class SocketBytes {
   readonly #open = new Set<Socket>();
   #closedIn = 0;
@@ -15,7 +20,7 @@ export class SocketBytes {
     });
   }
 
-  totals(): { readonly bytesIn: number; readonly bytesOut: number } {
+  totals(): ByteTotals {
     let bytesIn = this.#closedIn;
     let bytesOut = this.#closedOut;
     for (const socket of this.#open) {

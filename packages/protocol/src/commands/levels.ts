@@ -52,5 +52,11 @@ export const HISTORY_LEVEL = 6;
 /** From this level on, the history has the cluster's time, and revisions are found by theirs. */
 export const TIMES_LEVEL = 6;
 
+/**
+ * The level of what etcd's users need: a put that keeps the value of its key, leases for tokens that may write nothing, and
+ * a count of the changes of rights.
+ */
+export const ETCD_LEVEL = 6;
+
 /** The highest level that this version understands. */
 export const LEVEL = 6;

@@ -1,11 +1,12 @@
 /** Stores a value. */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
+import { ETCD_LEVEL } from '../commands/levels.js';
 import type { LeaseId } from '../commands/parts.js';
 import { KvdError } from '../errors.js';
 import { refuseAt } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
-import { type Codec, codec } from '../msgpack/codec.js';
+import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.js';
 import { ofLease, write } from '../rights/need.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
@@ -16,6 +17,13 @@ export interface Put {
   readonly value: Uint8Array;
   readonly lease: LeaseId;
   readonly keepLease?: true;
+  /** With this, the key must exist (KVD_NOT_FOUND), and keeps what is true here. Only etcd's clients ask for it. */
+  readonly keeps?: Keeps;
+}
+
+interface Keeps {
+  readonly value: boolean;
+  readonly lease: boolean;
 }
 
 export interface PutDone {
@@ -62,8 +70,21 @@ const plain: Codec<Put> = codec(
   3,
 );
 
+const keeping = typed<Put & { readonly keeps: Keeps }>('put', {
+  key: keyCodec,
+  value: valueCodec,
+  lease: uint('lease'),
+  keeps: record<Keeps>('keeps', { value: bool('value'), lease: bool('lease') }),
+});
+
 export const put = {
   forms: [
+    {
+      number: 11,
+      level: ETCD_LEVEL,
+      fields: keeping as Codec<Put>,
+      isFor: ({ keeps }) => keeps !== undefined,
+    },
     { number: 6, level: 1, fields: keepingLease, isFor: ({ keepLease }) => keepLease === true },
     { number: 1, level: 0, fields: plain },
   ],

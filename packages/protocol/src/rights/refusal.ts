@@ -2,6 +2,7 @@
  * The one place that decides whether a token may do something. It is pure, because every replica judges
  * commands when it applies them, and all must come to the same result.
  */
+import { ETCD_LEVEL, LEVEL } from '../commands/levels.js';
 import type { LeaseId, SessionId } from '../commands/parts.js';
 import type { ErrorCode } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
@@ -85,12 +86,21 @@ export function askerOf({
   };
 }
 
-/** Why the asker may not do something with these needs; null: it may. `asker` null: there is no valid token. */
-export function refusalOf(needs: readonly Need[], asker: Asker | null, owners: Owners): Refusal | null {
+/**
+ * Why the asker may not do something with these needs; null: it may. `asker` null: there is no valid token. `level` is that of
+ * the slot, for a command that is applied.
+ */
+export function refusalOf(
+  needs: readonly Need[],
+  asker: Asker | null,
+  owners: Owners,
+  level = LEVEL,
+): Refusal | null {
   if (needs.length === 0) return null;
   if (asker === null) return NO_TOKEN_SHOWN;
   if (asker.admin) return null;
   for (const need of needs) {
+    if (need.type === 'some-write' && level >= ETCD_LEVEL) continue;
     const refusal = refusalOfOne(need, asker, owners);
     if (refusal !== null) return refusal;
   }

@@ -303,8 +303,14 @@ export class WatchHub {
    */
   private sendElsewhere(): void {
     this.leaderlessTicks = 0;
-    if (this.count > 0) this.tracer.event('warn', 'watches-sent-elsewhere', { watches: this.count });
-    this.endAll('KVD_UNAVAILABLE', 'this replica has heard no leader for a while');
+    const { count } = this;
+    const ending = {
+      code: 'KVD_UNAVAILABLE',
+      message: 'this replica has heard no leader for a while',
+    } as const;
+    this.endWhere((sink) => (sink.staysWithoutLeader ? null : ending));
+    if (this.count < count)
+      this.tracer.event('warn', 'watches-sent-elsewhere', { watches: count - this.count });
   }
 
   /** Ends all watches, and tells each the revision from which to go on elsewhere. */

@@ -1,7 +1,7 @@
 /**
  * Logs changes of rights, and ends watches whose token has lost its right: when rights change, and when the
  * token ends. Each watch is judged by the state of this replica, which may be behind. A replica that hears no
- * leader ends all its watches anyway (WatchHub).
+ * leader has nothing new to tell either.
  */
 import { needsOfWatch, NO_TOKEN, type Refusal, type WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';

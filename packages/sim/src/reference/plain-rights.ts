@@ -79,8 +79,10 @@ export class PlainRights {
   }
 
   /** Null: the command may be done. */
-  refusalOf(command: Command, asker: Asker | null): ErrorCode | null {
-    return this.enabled ? (refusalOf(needsOfCommand(command), asker, this.owners)?.code ?? null) : null;
+  refusalOf(command: Command, asker: Asker | null, level: number): ErrorCode | null {
+    return this.enabled
+      ? (refusalOf(needsOfCommand(command), asker, this.owners, level)?.code ?? null)
+      : null;
   }
 
   /** Null: done. */

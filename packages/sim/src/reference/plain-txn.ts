@@ -91,11 +91,14 @@ function run(branch: Branch, operation: TxnOperation): TxnOperationResult | Erro
       return { type: 'entry', entry: entry && bytesOf(entry) };
     }
     case 'put': {
+      const { keeps, keepLease = keeps?.lease } = operation;
+      const key = text(operation.key);
+      const before = versions.get(key);
+      if (keeps && before === null) return 'KVD_NOT_FOUND';
       if (operation.lease !== 0 && !call.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
       if (isTaken) return 'KVD_BAD_REQUEST';
-      const key = text(operation.key);
-      const lease = operation.keepLease ? (versions.get(key)?.lease ?? 0) : operation.lease;
-      changed.set(key, putEntry(versions, key, text(operation.value), lease));
+      const value = keeps?.value && before !== null ? before.value : text(operation.value);
+      changed.set(key, putEntry(versions, key, value, keepLease ? (before?.lease ?? 0) : operation.lease));
       return { type: 'put' };
     }
     case 'add': {

@@ -134,7 +134,7 @@ export class Reference {
       const own = rangesIn(command);
       ranges += own;
       const asker = this.rights.askerOf(token, wallMs);
-      const refusal = this.rights.refusalOf(command, asker);
+      const refusal = this.rights.refusalOf(command, asker, level);
       if (refusal !== null) return error(refusal);
       const name = asker?.name ?? '';
       return this.run(command, {

@@ -42,10 +42,10 @@ export class Judge {
   }
 
   /** Why a decoded command may not be done; null: it may. */
-  refusalOfCommand(decoded: Decoded, asker: Asker | null): Refusal | null {
+  refusalOfCommand(decoded: Decoded, asker: Asker | null, level: number): Refusal | null {
     // An admin may do everything, and finding the needs takes time.
     if (!this.rights.enabled || asker?.admin) return null;
-    return refusalOf(needsOf(decoded), asker, this.owners);
+    return refusalOf(needsOf(decoded), asker, this.owners, level);
   }
 }
 

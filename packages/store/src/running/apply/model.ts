@@ -245,7 +245,7 @@ export class StateModel {
       if (levelNeeded(batch, index) > level) return LEVEL_TOO_LOW;
       const token = batch.tokens[index] ?? NO_TOKEN;
       const asker: Asker | null = this.rights.askerOf(token, wallMs);
-      const refusal = this.judge.refusalOfCommand(command, asker);
+      const refusal = this.judge.refusalOfCommand(command, asker, level);
       if (refusal !== null) return errorResult(refusal.code, refusal.message);
       const position = slot * COMMANDS_PER_SLOT + index;
       return this.run(command, {

@@ -13,6 +13,7 @@ import {
   type CommandResult,
   datedCertificateIdOf,
   encodeAs,
+  ETCD_LEVEL,
   hasSecret,
   IDENTITY_LEVEL,
   LOGIN_KEY_BYTES,
@@ -107,6 +108,8 @@ const SETTINGS_KEY = '';
 const REVOKED_PREFIX = '\x01';
 const ROLE_PREFIX = '\x02';
 const LOGIN_KEYS = '\x03';
+const CHANGES_KEY = '\x04';
+const CHANGES = uint('changes of rights');
 /** The keys for logins, one after the other; the latest comes last. */
 const KEYS = record<{ keys: Uint8Array }>('login keys', {
   keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
@@ -143,6 +146,8 @@ export class RightsTable {
   readonly hash = new Hash64();
   /** Changes whenever something in the table does, so that open watches are judged again. */
   version = 0;
+  /** How many commands have changed tokens, roles or `enabled`, from ETCD_LEVEL on. The same on all replicas. */
+  changes = 0;
   private on = false;
   /** Set by the state whenever time goes on. */
   clusterMs: ClusterMs = 0;
@@ -253,6 +258,11 @@ export class RightsTable {
 
   run(command: RightsCommand, call: RightsCall): CommandResult {
     const result = this.change(command, call);
+    if (result.type !== 'error' && call.level >= ETCD_LEVEL && command.type !== 'login-key') {
+      const before = this.bodyOf(CHANGES_KEY);
+      this.changes += 1;
+      this.rewrite(CHANGES_KEY, before, this.bodyOf(CHANGES_KEY));
+    }
     if (result.type !== 'error')
       this.news.push({
         what: command.type,
@@ -303,6 +313,7 @@ export class RightsTable {
     else if (name.startsWith(ROLE_PREFIX))
       this.roles.set(name.slice(ROLE_PREFIX.length), decodeRecord(logical, body, ROLE));
     else if (name === LOGIN_KEYS) this.keys = decodeRecord(logical, body, KEYS).keys;
+    else if (name === CHANGES_KEY) this.changes = decodeRecord(logical, body, CHANGES);
     else this.keep(decodeRecord(logical, body, TOKEN));
     this.hash.add(recordHash(logical, body));
   }
@@ -568,6 +579,7 @@ export class RightsTable {
       return revoked === undefined ? null : encodeAs(REVOCATION, revoked);
     }
     if (name.startsWith(ROLE_PREFIX)) return this.roles.bodyOf(name.slice(ROLE_PREFIX.length));
+    if (name === CHANGES_KEY) return this.changes === 0 ? null : encodeAs(CHANGES, this.changes);
     if (name === LOGIN_KEYS) return this.keys.length === 0 ? null : encodeAs(KEYS, { keys: this.keys });
     const kept = this.byName.get(name);
     return kept === undefined ? null : encodeAs(TOKEN, kept.token);

@@ -15,6 +15,7 @@ import {
   partBytesHint,
   queuePrefix,
   type RangeCompare,
+  REQUEST_BYTES_MAX,
   type TxnCommand,
   type TxnOperation,
   type TxnOperationResult,
@@ -91,6 +92,7 @@ class Branch {
   private readonly deleted: Victims[] = [];
   private readonly attached = new Map<LeaseId, number>();
   private bytes = 0;
+  private putBytes = 0;
   /** How many ids of jobs were made. */
   private ids = 0;
 
@@ -163,12 +165,19 @@ class Branch {
   }
 
   private put(operation: OperationOf<'put'>): Failure | null {
+    const { keeps, keepLease = keeps?.lease } = operation;
     const key = keyText(operation.key);
+    const before = keeps?.value ? this.space.lookup(key) : this.space.before(key);
+    if (keeps && before === null) return errorResult('KVD_NOT_FOUND', 'there is no such key');
     const refusal = operation.lease === 0 ? null : this.attach(operation.lease, key);
     if (refusal !== null) return refusal;
-    const before = this.space.before(key);
-    const lease = operation.keepLease && before !== null ? leaseOf(before) : operation.lease;
-    return this.change(key, before, this.space.recordOfPut(operation.key, operation.value, before, lease));
+    const value = keeps?.value && before !== null ? valueOf(before) : operation.value;
+    // A short command must not write more than a long one could.
+    this.putBytes += value.length;
+    if (this.putBytes > REQUEST_BYTES_MAX)
+      return errorResult('KVD_TOO_LARGE', 'the values that are kept are too large together');
+    const lease = keepLease && before !== null ? leaseOf(before) : operation.lease;
+    return this.change(key, before, this.space.recordOfPut(operation.key, value, before, lease));
   }
 
   private append({ journal, value }: OperationOf<'append'>): Failure | null {

@@ -64,6 +64,7 @@ export class WitnessState implements StateMachine {
   readonly rights: Rights = {
     enabled: false,
     version: 0,
+    changes: 0,
     rateOf: () => 0,
     nameOf: () => '',
     nextEndMs: null,

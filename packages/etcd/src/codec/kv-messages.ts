@@ -1,9 +1,13 @@
-/** Messages of the service KV, and what all services share (mvccpb/kv.proto, etcdserverpb/rpc.proto). */
+/** Messages of the services KV and Watch, and what all services share (mvccpb/kv.proto, etcdserverpb/rpc.proto). */
 import {
   bool,
   bytes,
   define,
+  type Defined,
   type DraftOf,
+  type Fields,
+  manyOf,
+  string,
   int64,
   message,
   type Message,
@@ -11,7 +15,7 @@ import {
   messages,
   oneOf,
   whole,
-} from '../codec/message.js';
+} from './message.js';
 
 export const ResponseHeader = define({
   cluster_id: int64(1),
@@ -19,7 +23,18 @@ export const ResponseHeader = define({
   revision: whole(3),
   raft_term: whole(4),
 });
-export type ResponseHeader = MessageOf<typeof ResponseHeader>;
+
+const HEADER = { header: message(1, ResponseHeader) };
+
+/** Nearly every answer begins with the header. */
+export function response<F extends Fields>(fields: F): Defined<typeof HEADER & F> {
+  return define({ ...HEADER, ...fields });
+}
+
+export const Empty = define({});
+export const Done = response({});
+/** Names a member or a lease. */
+export const ById = define({ ID: int64(1) });
 
 export const KeyValue = define({
   key: bytes(1),
@@ -29,14 +44,12 @@ export const KeyValue = define({
   value: bytes(5),
   lease: int64(6),
 });
-export type KeyValue = MessageOf<typeof KeyValue>;
 
 export const Event = define({
   type: oneOf(1, ['PUT', 'DELETE']),
-  kv: message(2, () => KeyValue),
-  prev_kv: message(3, () => KeyValue),
+  kv: message(2, KeyValue),
+  prev_kv: message(3, KeyValue),
 });
-export type Event = MessageOf<typeof Event>;
 
 export const RangeRequest = define({
   key: bytes(1),
@@ -55,13 +68,11 @@ export const RangeRequest = define({
 });
 export type RangeRequest = MessageOf<typeof RangeRequest>;
 
-export const RangeResponse = define({
-  header: message(1, () => ResponseHeader),
-  kvs: messages(2, () => KeyValue),
+export const RangeResponse = response({
+  kvs: messages(2, KeyValue),
   more: bool(3),
   count: whole(4),
 });
-export type RangeResponse = MessageOf<typeof RangeResponse>;
 
 export const PutRequest = define({
   key: bytes(1),
@@ -73,11 +84,9 @@ export const PutRequest = define({
 });
 export type PutRequest = MessageOf<typeof PutRequest>;
 
-export const PutResponse = define({
-  header: message(1, () => ResponseHeader),
-  prev_kv: message(2, () => KeyValue),
+export const PutResponse = response({
+  prev_kv: message(2, KeyValue),
 });
-export type PutResponse = MessageOf<typeof PutResponse>;
 
 export const DeleteRangeRequest = define({
   key: bytes(1),
@@ -86,12 +95,10 @@ export const DeleteRangeRequest = define({
 });
 export type DeleteRangeRequest = MessageOf<typeof DeleteRangeRequest>;
 
-export const DeleteRangeResponse = define({
-  header: message(1, () => ResponseHeader),
+export const DeleteRangeResponse = response({
   deleted: whole(2),
-  prev_kvs: messages(3, () => KeyValue),
+  prev_kvs: messages(3, KeyValue),
 });
-export type DeleteRangeResponse = MessageOf<typeof DeleteRangeResponse>;
 
 export const Compare = define({
   result: oneOf(1, ['EQUAL', 'GREATER', 'LESS', 'NOT_EQUAL']),
@@ -107,20 +114,19 @@ export const Compare = define({
 export type Compare = MessageOf<typeof Compare>;
 
 export const RequestOp = define({
-  request_range: message(1, () => RangeRequest),
-  request_put: message(2, () => PutRequest),
-  request_delete_range: message(3, () => DeleteRangeRequest),
+  request_range: message(1, RangeRequest),
+  request_put: message(2, PutRequest),
+  request_delete_range: message(3, DeleteRangeRequest),
   request_txn: message(4, () => TxnRequest),
 });
 export type RequestOp = MessageOf<typeof RequestOp>;
 
 export const ResponseOp = define({
-  response_range: message(1, () => RangeResponse),
-  response_put: message(2, () => PutResponse),
-  response_delete_range: message(3, () => DeleteRangeResponse),
+  response_range: message(1, RangeResponse),
+  response_put: message(2, PutResponse),
+  response_delete_range: message(3, DeleteRangeResponse),
   response_txn: message(4, () => TxnResponse),
 });
-export type ResponseOp = MessageOf<typeof ResponseOp>;
 
 /** Its type is said, because transactions contain transactions. */
 export interface TxnRequest {
@@ -128,38 +134,47 @@ export interface TxnRequest {
   readonly success: readonly RequestOp[];
   readonly failure: readonly RequestOp[];
 }
-export interface TxnRequestDraft {
-  readonly compare?: readonly DraftOf<typeof Compare>[] | undefined;
-  readonly success?: readonly DraftOf<typeof RequestOp>[] | undefined;
-  readonly failure?: readonly DraftOf<typeof RequestOp>[] | undefined;
-}
-export const TxnRequest: Message<TxnRequest, TxnRequestDraft> = define({
-  compare: messages(1, () => Compare),
-  success: messages(2, () => RequestOp),
-  failure: messages(3, () => RequestOp),
+export const TxnRequest: Message<TxnRequest, unknown> = define({
+  compare: messages(1, Compare),
+  success: messages(2, RequestOp),
+  failure: messages(3, RequestOp),
 });
-export interface TxnResponse {
-  readonly header: ResponseHeader | null;
-  readonly succeeded: boolean;
-  readonly responses: readonly ResponseOp[];
-}
+
 export interface TxnResponseDraft {
   readonly header?: DraftOf<typeof ResponseHeader> | null | undefined;
   readonly succeeded?: boolean | undefined;
   readonly responses?: readonly DraftOf<typeof ResponseOp>[] | undefined;
 }
-export const TxnResponse: Message<TxnResponse, TxnResponseDraft> = define({
-  header: message(1, () => ResponseHeader),
+export const TxnResponse: Message<unknown, TxnResponseDraft> = response({
   succeeded: bool(2),
-  responses: messages(3, () => ResponseOp),
+  responses: messages(3, ResponseOp),
 });
-export const CompactionRequest = define({
-  revision: whole(1),
-  physical: bool(2),
-});
-export type CompactionRequest = MessageOf<typeof CompactionRequest>;
 
-export const CompactionResponse = define({
-  header: message(1, () => ResponseHeader),
+export const WatchCreateRequest = define({
+  key: bytes(1),
+  range_end: bytes(2),
+  start_revision: whole(3),
+  progress_notify: bool(4),
+  filters: manyOf(5, ['NOPUT', 'NODELETE']),
+  prev_kv: bool(6),
+  watch_id: whole(7),
+  fragment: bool(8),
 });
-export type CompactionResponse = MessageOf<typeof CompactionResponse>;
+export type WatchCreateRequest = MessageOf<typeof WatchCreateRequest>;
+
+export const WatchRequest = define({
+  create_request: message(1, WatchCreateRequest),
+  cancel_request: message(2, define({ watch_id: whole(1) })),
+  progress_request: message(3, Empty),
+});
+export type WatchRequest = MessageOf<typeof WatchRequest>;
+
+export const WatchResponse = response({
+  watch_id: whole(2),
+  created: bool(3),
+  canceled: bool(4),
+  compact_revision: whole(5),
+  cancel_reason: string(6),
+  fragment: bool(7),
+  events: messages(11, Event),
+});

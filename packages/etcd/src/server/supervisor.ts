@@ -1,0 +1,134 @@
+/**
+ * Does what all calls have in common, whatever carries them: completes the header of the answer, counts the call under the
+ * names of etcd's metrics, and tells clients that ask for a leader when there is none.
+ */
+import type { EtcdPorts } from '../ports.js';
+import type { Method, StreamMethod, UnaryMethod } from '../services/method.js';
+import { asStatus, CODE, status, type StatusError } from '../services/status.js';
+import { noteRefusal } from './callers.js';
+
+/** Streams outlast an election, as in etcd: to open them again costs more than to refuse a call. */
+const LEADERLESS_MS = 2_500;
+const LOOK_MS = 250;
+
+/** The calls of one method. */
+interface Counts {
+  readonly labels: string;
+  started: number;
+  /** By the status code. */
+  readonly ended: Record<number, number>;
+}
+
+export class Supervisor {
+  readonly #ports: EtcdPorts;
+  readonly #counts: Counts[] = [];
+  /** Each ends a stream that asks for a leader. */
+  readonly #ends = new Set<(error: StatusError) => void>();
+  /** Runs while there are such streams. */
+  #timer: NodeJS.Timeout | null = null;
+
+  constructor(ports: EtcdPorts) {
+    this.#ports = ports;
+  }
+
+  supervise(method: Method): Method {
+    const [service, name] = method.name.split('/');
+    const type = method.kind === 'unary' ? 'unary' : 'bidi_stream';
+    const labels = `grpc_method="${name}",grpc_service="${service}",grpc_type="${type}"`;
+    const counts = { labels, started: 0, ended: {} };
+    this.#counts.push(counts);
+    return method.kind === 'unary' ? this.#unary(method, counts) : this.#stream(method, counts);
+  }
+
+  /** The page /metrics. */
+  async metrics(): Promise<string> {
+    const started = this.#counts.map(
+      ({ labels, started }) => `grpc_server_started_total{${labels}} ${started}\n`,
+    );
+    const ended = this.#counts.flatMap(({ labels, ended }) =>
+      Object.entries(CODE).map(([name, code]) => {
+        const spelt = name.replace(/^ok|^./, (first) => first.toUpperCase());
+        return `grpc_server_handled_total{grpc_code="${spelt}",${labels}} ${ended[code] ?? 0}\n`;
+      }),
+    );
+    return `${await this.#ports.metrics()}
+# HELP grpc_server_started_total Calls that have begun
+# TYPE grpc_server_started_total counter
+${started.join('')}
+# HELP grpc_server_handled_total Calls that have ended
+# TYPE grpc_server_handled_total counter
+${ended.join('')}`;
+  }
+
+  get #hasLeader(): boolean {
+    return this.#ports.replica.status().leader !== 0;
+  }
+
+  /** Ends the streams that ask for a leader, once none has been known for long. */
+  #lookLater(ledMs: number): void {
+    this.#timer ??= setTimeout(() => {
+      this.#timer = null;
+      const nowMs = performance.now();
+      const lastLedMs = this.#hasLeader ? nowMs : ledMs;
+      if (nowMs - lastLedMs > LEADERLESS_MS) for (const end of this.#ends) end(status('noLeader'));
+      if (this.#ends.size > 0) this.#lookLater(lastLedMs);
+    }, LOOK_MS).unref();
+  }
+
+  #unary(method: UnaryMethod, counts: Counts): UnaryMethod {
+    return {
+      ...method,
+      answer: async (caller, request) => {
+        counts.started += 1;
+        try {
+          if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
+          const response: { header?: object } = (await method.answer(caller, request)) ?? {};
+          response.header ??= caller.headers.now();
+          countEnd(counts, CODE.ok);
+          return response;
+        } catch (thrown) {
+          const error = asStatus(thrown, caller.token);
+          countEnd(counts, error.code);
+          throw error;
+        }
+      },
+    };
+  }
+
+  #stream(method: StreamMethod, counts: Counts): StreamMethod {
+    return {
+      ...method,
+      open: (caller, answers) => {
+        counts.started += 1;
+        let code: number = CODE.canceled;
+        const end = (error: StatusError | null): void => {
+          code = error?.code ?? CODE.ok;
+          this.#ends.delete(end);
+          if (error !== null) noteRefusal(this.#ports, caller, `/${method.name}`, error);
+          answers.end(error);
+        };
+        const isRefused = caller.needsLeader && !this.#hasLeader;
+        const conversation = isRefused ? null : method.open(caller, { ...answers, end });
+        // Later, because the server does not have the conversation yet.
+        if (isRefused) queueMicrotask(() => end(status('noLeader')));
+        else if (caller.needsLeader) {
+          this.#ends.add(end);
+          this.#lookLater(performance.now());
+        }
+        return {
+          onMessage: (request) => conversation?.onMessage(request),
+          onEnd: () => conversation?.onEnd?.(),
+          onClosed: () => {
+            this.#ends.delete(end);
+            countEnd(counts, code);
+            conversation?.onClosed?.();
+          },
+        };
+      },
+    };
+  }
+}
+
+function countEnd({ ended }: Counts, code: number): void {
+  ended[code] = (ended[code] ?? 0) + 1;
+}
