@@ -19,7 +19,11 @@ const onlyKvd = { skip: ETCD === undefined ? false : 'etcd differs here' };
 const DENIED = { message: 'etcdserver: permission denied' };
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
-type Json = Readonly<Record<string, any>>;
+/** The fields of answers that are looked at here. */
+interface Json {
+  readonly header?: { readonly member_id: string };
+  readonly [field: string]: unknown;
+}
 
 /** Starts three members, and returns their ports and the ids of their processes. */
 async function startThree(t: Test): Promise<readonly { readonly port: number; readonly pid: number }[]> {
@@ -172,7 +176,7 @@ test('a follower answers as one of etcd does', async (t) => {
         call.end(sealFrame(RangeRequest.encode({ key, serializable: true }, FRAME_HEADER_BYTES)));
       else call.write(sealFrame(WatchRequest.encode({ create_request: { key } }, FRAME_HEADER_BYTES)));
       return new Promise((resolve) => {
-        const onHeaders = (headers: Json): void => {
+        const onHeaders = (headers: Readonly<Record<string, string | undefined>>): void => {
           if (headers['grpc-status'] !== undefined)
             resolve(`${headers['grpc-status']} ${headers['grpc-message'] ?? ''}`);
         };
@@ -227,7 +231,7 @@ test('a follower answers as one of etcd does', async (t) => {
     t.match(await post('auth/status', {}), { authRevision: '13' }, 'each change counts');
     await post('auth/enable', {});
     const logIn = async (name: string): Promise<string> =>
-      (await post('auth/authenticate', { name, password: 'p' })).token;
+      String((await post('auth/authenticate', { name, password: 'p' })).token);
     const [root, writer] = [await logIn('root'), await logIn('writer')];
     const told = await Promise.all(members.map((each) => postTo(each.port, 'auth/status', {})));
     t.match(told, [{ enabled: true }, { enabled: true }, { enabled: true }], 'told without a login');

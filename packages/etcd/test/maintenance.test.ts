@@ -203,10 +203,11 @@ test('a replica whose disk is full has an alarm', async (t) => {
     diskFreeBytes: () => 0,
     fullMembers: () => full,
   } as unknown as EtcdPorts;
-  const { server } = new EtcdServer(ports);
+  const etcd = new EtcdServer(ports);
+  const { server } = etcd;
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
-  t.teardown(() => server.close());
+  t.teardown(() => etcd.close(0));
   const { port } = server.address() as AddressInfo;
   const alarms = (message: object): Promise<unknown> => post(port, 'maintenance/alarm', message);
   const both = [

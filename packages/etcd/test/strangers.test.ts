@@ -34,10 +34,11 @@ async function serve(t: Test, ports: Partial<EtcdPorts>, limits: Partial<EtcdLim
     clientUrlsOf: () => [],
     ...ports,
   } as unknown as EtcdPorts;
-  const { server } = new EtcdServer(all, { ...LIMITS, lookMs: 20, ...limits });
+  const etcd = new EtcdServer(all, { ...LIMITS, lookMs: 20, ...limits });
+  const { server } = etcd;
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
-  t.teardown(() => server.close());
+  t.teardown(() => etcd.close(0));
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 

@@ -77,6 +77,7 @@ export async function serve(
     chaosKills: () => chaos.kills,
     httpRequests: () => server.activeRequests,
     clients: () => ({ connections: 3, bytesIn: 4, bytesOut: 5 }),
+    etcdBytes: () => undefined,
     peers: () => [PEER],
     slowMs: () => replica.slowMs,
     recentLag: () => new LoopLag().recent(),

@@ -24,8 +24,7 @@ export class Supervisor {
   readonly #counts: Counts[] = [];
   /** Each ends a stream that asks for a leader. */
   readonly #ends = new Set<(error: StatusError) => void>();
-  /** Runs while there are such streams. */
-  #timer: NodeJS.Timeout | null = null;
+  #isLooking = false;
 
   constructor(ports: EtcdPorts) {
     this.#ports = ports;
@@ -66,8 +65,10 @@ ${ended.join('')}`;
 
   /** Ends the streams that ask for a leader, once none has been known for long. */
   #lookLater(ledMs: number): void {
-    this.#timer ??= setTimeout(() => {
-      this.#timer = null;
+    if (this.#isLooking) return;
+    this.#isLooking = true;
+    setTimeout(() => {
+      this.#isLooking = false;
       const nowMs = performance.now();
       const lastLedMs = this.#hasLeader ? nowMs : ledMs;
       if (nowMs - lastLedMs > LEADERLESS_MS) for (const end of this.#ends) end(status('noLeader'));

@@ -322,3 +322,40 @@ test('tokens survive a restart, and go with a snapshot', async (t) => {
     t.match(await as(each, 'ann', { type: 'lease-keep-alive', lease }), { type: 'lease' });
   }
 });
+
+test('from level 6 on, every token may grant a lease, and changes of rights are counted', async (t) => {
+  for (const [level, granted, changes] of [
+    [5, FORBIDDEN, 0],
+    [6, { type: 'lease' }, 2],
+  ] as const) {
+    const store = await freshMemoryStore();
+    const state = await stateAt(level, store);
+    t_same(await run(state, [create('eve', [read('a/')]), enable]));
+    t.match(await as(state, 'eve', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 60_000 }), granted);
+    t.match(await as(state, 'eve', disable), FORBIDDEN);
+    t.equal(state.rights.changes, changes, `level ${level}`);
+    await flush(state);
+    const loaded = await call<LoadedState | null>((done) => loadState(store, done));
+    const again = new KvState(store, loaded ?? freshState());
+    t.same([again.rights.changes, again.stateHash], [changes, state.stateHash], 'also after a start');
+  }
+});
+
+test('a short transaction cannot write much by keeping large values', async (t) => {
+  const state = await stateAt(6);
+  const keys = ['a', 'b', 'c', 'd', 'e'].map((key) => bytes(key));
+  for (const key of keys)
+    await run(state, [{ type: 'put', origin: NO_ORIGIN, key, value: Buffer.alloc(2 ** 20) }]);
+  const keeps = { value: true, lease: false };
+  const keep = (count: number): Command => ({
+    type: 'txn',
+    origin: NO_ORIGIN,
+    compares: [],
+    success: keys.slice(0, count).map((key) => ({ type: 'put', key, value: bytes(''), lease: 0, keeps })),
+    failure: [],
+  });
+  await flush(state);
+  t.match(await as(state, '', keep(5)), { code: 'KVD_TOO_LARGE' });
+  t.match(await as(state, '', keep(1)), { succeeded: true });
+  t.same([state.get(bytes('a'))?.version, state.get(bytes('a'))?.value.length], [2, 2 ** 20]);
+});
