@@ -222,9 +222,6 @@ importers:
       '@peculiar/asn1-x509':
         specifier: ^3.1.1
         version: 3.1.1(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
-      croner:
-        specifier: ^11.2.0
-        version: 11.2.0
       pino:
         specifier: ^10.4.0
         version: 10.4.0
@@ -260,6 +257,9 @@ importers:
       '@msgpack/msgpack':
         specifier: ^3.1.3
         version: 3.1.3
+      croner:
+        specifier: ^11.2.0
+        version: 11.2.0
 
   packages/replica:
     dependencies:

@@ -228,6 +228,73 @@ t.test('kvctl queue', async (t) => {
   t.match(await work('1', 'echo again: $KVD_JOB_ATTEMPT'), { stdout: 'again: 1\n' });
   t.match(await kvctl('drop', 'mails', 'a'), { code: 1 });
   t.match(await kvctl('work', 'mails'), { code: 2 });
+
+  const kv = await cluster.connect();
+  t.teardown(() => kv.close());
+  const queue = kv.queue('more');
+  const shown = async (...words: readonly string[]) =>
+    (await runProgram(kvctlBin, ['queue', ...words, ...address])).stdout;
+  const recordOf = async (key: string): Promise<unknown> =>
+    JSON.parse((await kv.get(`kvd/queue/more/${key}`))?.text() ?? 'null');
+  await kvctl('pause', 'more');
+  await kvctl('limit', 'more', '100/0.5');
+  t.match(await shown('status', 'more'), /failed\t0\npaused\tyes\nlimit\t100\/0.5\n$/);
+  await kvctl('add', 'more', '1', '--id', 'low', '--priority', '-3', '--attempts', '1');
+  const terms = ['--priority', '2', '--attempt-timeout', '90.5', '--keep', '60', '--attempts', '1'];
+  await kvctl('add', 'more', '12345678901234567890', '--id', 'high', ...terms);
+  t.match(await recordOf('job/high'), { attemptTimeoutMs: 90_500, keepMs: 60_000 });
+  t.equal(
+    await shown('list', 'more'),
+    'high\twaiting\t0/1\t-\t12345678901234567890\nlow\twaiting\t0/1\t-\t1\n',
+  );
+  const worker = queue.work(
+    async (job) => {
+      await job.setProgress(50);
+      throw new Error('no paper');
+    },
+    { onFailed: () => undefined },
+  );
+  await kvctl('resume', 'more');
+  await t.rejects(queue.result('low'), { code: 'KVD_JOB_FAILED' });
+  await worker.close();
+  t.match(await kvctl('list', 'more', '--state', 'failed'), {
+    lines: [{ id: 'high', state: 'failed', attempt: 1, progress: 50, error: /no paper/ }, { id: 'low' }],
+  });
+  t.match(
+    await shown('show', 'more', 'high'),
+    /data\t12345678901234567890\n[^]*progress\t50\n[^]*\nend\t20\d\d-/,
+  );
+  t.match(await kvctl('retry', 'more'), { code: 2 });
+  t.match(await kvctl('retry', 'more', '--all'), { code: 0, lines: [{ retried: 2 }] });
+  t.match(await kvctl('cancel', 'more', 'low', '--reason', 'too late'), { code: 0 });
+  await t.rejects(queue.result('low'), { code: 'KVD_JOB_FAILED', message: /cancelled: too late/ });
+  for (const command of ['cancel', 'show', 'unschedule'])
+    t.match(await kvctl(command, 'more', 'low'), { code: 1 });
+  t.match(await kvctl('limit', 'more', '10'), { code: 2 });
+  await kvctl('limit', 'more', 'none');
+  t.same(await queue.settings(), { paused: false, limit: null });
+
+  const daily = { id: 's', cron: '0 7 * * *', timeZone: 'Asia/Tokyo', data: { to: 'all' } };
+  const when = [daily.cron, '{"to":"all"}', '--time-zone', daily.timeZone];
+  t.match(await kvctl('schedule', 'more', 's', ...when, '--backoff', '2', ...terms), {
+    code: 0,
+    lines: [daily],
+  });
+  t.match(await recordOf('schedule/s'), {
+    attempts: 1,
+    backoffMs: 2_000,
+    priority: 2,
+    attemptTimeoutMs: 90_500,
+    keepMs: 60_000,
+  });
+  await kvctl('schedule', 'more', 't', '900s', 'text');
+  t.match(
+    await shown('schedules', 'more'),
+    /^s\t0 7 \* \* \* \(Asia\/Tokyo\)\t\S+T22:00:00.000Z\t.*\nt\t900s\t/,
+  );
+  t.match(await kvctl('unschedule', 'more', 't'), { code: 0 });
+  t.match(await kvctl('schedule', 'more', 's', 'at seven', '1'), { code: 2 });
+  t.match(await queue.schedules(), [daily], 'a wrong line replaces nothing');
 });
 
 t.test('keys that were written by hand end no worker', async (t) => {

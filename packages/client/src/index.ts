@@ -22,6 +22,8 @@ export {
   ERRORS,
   type ErrorCode,
   type JobState,
+  type QueueLimit,
+  type ScheduleOptions,
   JsonText,
   KvdError,
   type Outcome,
@@ -32,10 +34,9 @@ export {
 } from '@kvd/protocol';
 export type { TlsDialler, TlsOptions } from '@kvd/socket';
 export type { Bytes } from './bytes.js';
-export type { FailedJob, Queue, QueueLimit, QueueOptions, QueueStatus } from './jobs/queue.js';
-export type { JobView } from './jobs/job-view.js';
+export type { FailedJob, Queue, QueueOptions, QueueStatus } from './jobs/queue.js';
+export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
-export type { Schedule, ScheduleOptions } from './jobs/schedules.js';
 export type { Job } from './jobs/job.js';
 export type { Worker, WorkOptions } from './jobs/worker.js';
 export { connect, KvdClient, type Retention } from './client.js';

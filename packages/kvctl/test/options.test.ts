@@ -115,6 +115,17 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'queue add --delay': QUEUE,
   'queue add --attempts': QUEUE,
   'queue add --backoff': QUEUE,
+  'queue add --priority': QUEUE,
+  'queue add --attempt-timeout': QUEUE,
+  'queue add --keep': QUEUE,
+  'queue list --state': QUEUE,
+  'queue retry --all': QUEUE,
+  'queue schedule --time-zone': QUEUE,
+  'queue schedule --attempts': QUEUE,
+  'queue schedule --backoff': QUEUE,
+  'queue schedule --priority': QUEUE,
+  'queue schedule --attempt-timeout': QUEUE,
+  'queue schedule --keep': QUEUE,
   'queue work --concurrency': QUEUE,
   'queue work --ttl': QUEUE,
   'queue work --limit': QUEUE,
@@ -283,6 +294,15 @@ const WORKING: Readonly<Record<string, readonly string[]>> = {
   'queue failed': ['queue', 'failed', 'f'],
   'queue retry': ['queue', 'retry', 'f', 'ID'],
   'queue drop': ['queue', 'drop', 'f', 'ID'],
+  'queue list': ['queue', 'list', 'q'],
+  'queue show': ['queue', 'show', 'f', 'ID'],
+  'queue cancel': ['queue', 'cancel', 'f', 'ID'],
+  'queue pause': ['queue', 'pause', 'f'],
+  'queue resume': ['queue', 'resume', 'f'],
+  'queue limit': ['queue', 'limit', 'f', '1/1'],
+  'queue schedule': ['queue', 'schedule', 'f', 's', '0 7 * * *', '1'],
+  'queue schedules': ['queue', 'schedules', 'f'],
+  'queue unschedule': ['queue', 'unschedule', 'f', 's'],
   lock: ['lock', 'KEY', '--', 'true'],
   elect: ['elect', 'KEY', 'VALUE', '--', 'true'],
   log: ['log', 'KEY'],
@@ -476,7 +496,9 @@ t.test(
           t.match(text, /\b(5\d|60|1180) ms|no leader can be reached|^$/, shown);
         } else if (name === 'principal' || name === 'reason') {
           // Each works once.
-          if (['lease revoke', 'queue retry', 'queue drop'].includes(command)) continue;
+          if (['lease revoke', 'queue retry', 'queue drop', 'queue cancel'].includes(command)) continue;
+          if (command === 'queue resume') await bed.run(['queue', 'pause', 'f']);
+          if (command === 'queue unschedule') await bed.run(WORKING['queue schedule'] ?? []);
           if (command === 'del' || command === 'restore-keys') await bed.run(['put', 'KEY', 'VALUE']);
           if (command === 'journal trim') await bed.run(['journal', 'append', 'j', 'VALUE']);
           await bed.run([...values[name], ...words]);

@@ -39,7 +39,7 @@ import { WatchStreams } from './http/watch-routes.js';
 import { DirectorySize } from './live/directory-size.js';
 import { LiveHub } from './live/live-hub.js';
 import { AgreedClock } from './agreed-clock.js';
-import { nextTime } from './next-time.js';
+import { nextTime } from '@kvd/protocol';
 import { PeerFacts } from './live/peer-facts.js';
 import { PastHour } from './live/past-hour.js';
 import { SlotInquiry } from './live/slot-inquiry.js';

@@ -12,7 +12,7 @@ import { onOneClock } from '../src/live/one-clock.js';
 import { SlotReader } from '../src/live/slot-reader.js';
 import { SlotTimes } from '../src/live/slot-times.js';
 import { AgreedClock } from '../src/agreed-clock.js';
-import { nextTime } from '../src/next-time.js';
+import { nextTime } from '@kvd/protocol';
 import { WallClock } from '../src/live/wall-clock.js';
 import { WorkRecorder } from '../src/live/work-recorder.js';
 import { optionsOf, ports, untilReady } from './daemons.js';

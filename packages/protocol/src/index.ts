@@ -12,6 +12,8 @@ export { MEMORY_SETTINGS } from './memory-settings.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export { holdsPrograms, isOfPrograms, OTHER_KEYS } from './programs.js';
 export * from './queues.js';
+export * from './queue-changes.js';
+export * from './schedules.js';
 
 export { decodeCommand, encodeCommand, splitAsked } from './commands/command-codec.js';
 export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
@@ -98,7 +100,7 @@ export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export { ID, ID_OR_NONE, packed } from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { jobJson } from './json/job-json.js';
+export { dataIn, jobJson } from './json/job-json.js';
 export * from './json/json.js';
 export { JsonObject, parseBase64, readArray, refuseAt } from './json/json-object.js';
 export { JsonError, type JsonMember, type JsonNode, JsonReader, parseJson } from './json/json-reader.js';

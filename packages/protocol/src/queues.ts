@@ -1,4 +1,5 @@
 /** Where the jobs of a queue lie (JOBS.md, "Keys"). They are ordinary keys. */
+import type { JobState } from './operations/move-job.js';
 import { checkName, journalDigits } from './journals.js';
 
 /** A job as it is stored. */
@@ -16,17 +17,17 @@ export interface JobRecord {
   readonly addedMs?: number;
 }
 
-/** `timeZone` is a name such as Europe/Berlin. Default: UTC. */
-export interface CronLine {
-  readonly cron: string;
-  readonly timeZone?: string | undefined;
+/** So many jobs begin in `perMs` at most, of all workers together. */
+export interface QueueLimit {
+  readonly jobs: number;
+  readonly perMs: number;
 }
 
-/** When a schedule adds a job: by a line of cron, or every so often. */
-export type Timetable = CronLine | { readonly everyMs: number };
+/** The order in which jobs of all states are listed. */
+export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
 
-/** Works out the first time of a line of cron after `afterMs`, in ms since 1970. Null: there is none. */
-export type NextTime = (line: CronLine, afterMs: number) => number | null;
+/** `next` of the page for a worker whose key is gone. */
+export const WORKER_GONE = 'gone';
 
 /** Priorities go from minus this to this. */
 export const JOB_PRIORITY_MAX = 999_999;

@@ -1,53 +1,64 @@
-/** A job as anybody sees it. */
-import type { JobRecord, JobState, StoredJob } from '@kvd/protocol';
-import { recordIn } from './layout.js';
-import { dataIn } from './moves.js';
+/** Jobs and schedules as anybody sees them. */
+import { dataIn, jobJson, type JobState, KvdError, type StoredJob } from '@kvd/protocol';
 
 export interface JobView<Data = unknown> {
   readonly id: string;
   readonly state: JobState;
   readonly data: Data;
-  /** The data as it was sent. */
-  readonly text: () => string;
   /** How many attempts have begun, and how many there are at most. */
   readonly attempt: number;
   readonly attempts: number;
   /** What the worker has said with setProgress(). */
-  readonly progress: unknown;
+  readonly progress?: unknown;
   /** What the handler returned. */
-  readonly result: unknown;
-  /** What the last attempt threw; undefined: none has failed. */
-  readonly error: string | undefined;
-  /** Times in ms since 1970. Undefined: it is not known, or not yet. */
-  readonly addedMs: number | undefined;
-  /** When the present attempt began, or a delayed job may begin. */
-  readonly startMs: number | undefined;
-  readonly endMs: number | undefined;
+  readonly result?: unknown;
+  /** What the last attempt threw. */
+  readonly error?: string;
+  /** Times in ms since 1970. Missing: it is not known, or not yet. */
+  readonly addedMs?: number;
+  /** When the last attempt began, or a delayed job may begin. */
+  readonly startMs?: number;
+  readonly endMs?: number;
+  /** The data as it was sent. */
+  readonly text: () => string;
+  /** All of this as JSON, in which no number is rounded. */
+  readonly json: () => string;
+}
+
+export interface Schedule<Data = unknown> {
+  readonly id: string;
+  readonly cron?: string;
+  readonly timeZone?: string;
+  readonly everyMs?: number;
+  readonly data: Data;
+  /** When it adds the next job, in ms since 1970; null: never. */
+  readonly nextMs: number | null;
+  /** All of this as JSON, in which no number is rounded. */
+  readonly json: () => string;
+}
+
+/** Reads JSON. The methods `json` and `others` are not shown when the value is printed or compared. */
+export function withJson<View>(json: string, others: PropertyDescriptorMap = {}): View {
+  return Object.defineProperties(JSON.parse(json) as View, { json: { value: () => json }, ...others });
 }
 
 export function viewOf<Data>(job: StoredJob): JobView<Data> {
-  const { id, state, attempt } = job;
-  const text = Buffer.from(job.record).toString();
-  const { data, attempts, addedMs } = recordIn<JobRecord>({ key: `job ${id}`, text });
-  const notes = jsonIn(job.notes) as { readonly progress?: unknown } | undefined;
-  const error = state === 'done' ? undefined : jsonIn(job.error);
-  const view = {
-    id,
-    state,
-    data: data as Data,
-    attempt,
-    attempts,
-    progress: notes?.progress,
-    result: jsonIn(job.result),
-    error: typeof error === 'string' ? error : undefined,
-    addedMs,
-    startMs: job.startMs || undefined,
-    endMs: job.endMs || undefined,
-  };
-  // Not shown when the job is printed.
-  return Object.defineProperty(view, 'text', { value: () => dataIn(text).text }) as JobView<Data>;
+  return withJson(jobJson(job), { text: { value: () => dataIn(job.record).text } });
 }
 
-export function jsonIn(bytes: Uint8Array): unknown {
-  return bytes.length === 0 ? undefined : (JSON.parse(Buffer.from(bytes).toString()) as unknown);
+/** Reads the value of a key of a queue. @throws KvdError KVD_BAD_REQUEST: somebody has changed it by hand */
+export function recordIn<T extends object>({
+  key,
+  value,
+}: {
+  readonly key: string;
+  readonly value: Uint8Array;
+}): T {
+  try {
+    const record: unknown = JSON.parse(Buffer.from(value).toString());
+    if (typeof record === 'object' && record !== null) return record as T;
+  } catch {
+    // Not JSON. The error below covers that.
+  }
+  throw new KvdError('KVD_BAD_REQUEST', `${key} is no record of a queue: was it edited by hand?`);
 }

@@ -1,12 +1,12 @@
-import type { JobsPage, JobsRequest } from '@kvd/protocol';
+import type { JobsPage, JobsRequest, TxnParts } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
 import type { Entry } from '../entry.js';
 import type { Leases } from '../lease.js';
-import type { GetOptions, MutationOptions, OperationOptions, ReadOptions, WatchOptions } from '../options.js';
+import type { GetOptions, MutationOptions, ReadOptions } from '../options.js';
 import type { OperationOutcome } from '../outcome.js';
 import type { Reads } from '../reads.js';
-import type { Watch } from '../watch/watch.js';
+import type { TxnResult } from '../txn.js';
 import type { Writes } from '../writes.js';
 
 /** The part of a client that queues use. An interface, because the client imports queues. */
@@ -15,24 +15,35 @@ export interface Operations extends Pick<Reads, 'count' | 'history' | 'scan'>, P
   get(key: Bytes, options?: GetOptions): Promise<Entry | undefined>;
   delete(key: Bytes, options?: MutationOptions): Promise<unknown>;
   revision(options?: ReadOptions): Promise<number>;
-  watch(options: WatchOptions): Watch;
   outcome(operationId: string): Promise<OperationOutcome>;
 }
 
-export type Asked = Pick<JobsRequest, 'of'> &
-  Partial<Pick<JobsRequest, 'name' | 'after' | 'limit' | 'consistency'>>;
+export function commit(
+  kv: Operations,
+  { compares, success, failure }: TxnParts,
+  options?: MutationOptions,
+): Promise<TxnResult> {
+  return kv
+    .txn()
+    .if(...compares)
+    .then(...success)
+    .else(...failure)
+    .commit(options);
+}
+
+type Asked = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
 
 /**
  * Asks for jobs of a queue.
  * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster leaves it to clients who does a job
  */
-export type AskJobs = (asked: Asked, options?: OperationOptions) => Promise<JobsPage>;
+export type AskJobs = (asked: Asked, options?: ReadOptions) => Promise<JobsPage>;
 
 export function askJobs(caller: Caller, queue: string): AskJobs {
-  return ({ of, name = '', after = 0, limit = 0, consistency = 'linearizable' }, options) =>
+  return ({ of, name = '', after = 0, limit = 0 }, options) =>
     caller
       .submit(
-        { type: 'jobs', queue, of, name, after, limit, consistency },
+        { type: 'jobs', queue, of, name, after, limit, consistency: caller.consistency(options) },
         (response) => {
           if (response.type === 'jobs') return response;
           throw unexpected(response, 'not-done');

@@ -5,7 +5,15 @@ import {
   type JobRecord,
   type JobsPage,
   type JobState,
-  type JsonText,
+  dataIn,
+  journalDigits,
+  LISTED_STATES,
+  QueueKeys,
+  type QueueLimit,
+  scheduleJson,
+  type ScheduleOptions,
+  type TxnParts,
+  whyCancelled,
   KvdError,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
@@ -15,14 +23,13 @@ import {
 import type { Belongings } from '../belongings.js';
 import { bad, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
-import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
-import { compare, op } from '../txn.js';
-import { type JobView, viewOf } from './job-view.js';
-import { keysOf, type QueueKeys, recordIn, textOf } from './layout.js';
-import { dataIn } from './moves.js';
-import type { AskJobs, Operations } from './operations.js';
-import { CANCELLED, resultOf, type ResultOptions } from './result.js';
-import { type Schedule, Schedules, type ScheduleOptions } from './schedules.js';
+import type { MutationOptions, ReadOptions } from '../options.js';
+import { op } from '../txn.js';
+import { type JobView, recordIn, type Schedule, viewOf, withJson } from './job-view.js';
+import { addAgain } from './old-clusters.js';
+import { type AskJobs, commit, type Operations } from './operations.js';
+import { pause, PRESENT } from './persist.js';
+import { resultOf, type ResultOptions } from './result.js';
 import { Together } from './together.js';
 import { type Handler, Worker, type WorkOptions } from './worker.js';
 
@@ -50,16 +57,14 @@ export interface QueueStatus {
   readonly failed: number;
 }
 
-/** So many jobs begin in `perMs` at most, of all workers together. */
-export interface QueueLimit {
-  readonly jobs: number;
-  readonly perMs: number;
-}
-
 const TTL_MS = 10_000;
 /** For so long after a lost answer, add() asks whether the job was added. */
 const SETTLE_MS = 10_000;
-const STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
+/** For so long schedule() waits for the leader to work out the next time, and so often it looks. */
+const PLAN_MS = 10_000;
+const PLAN_LOOK_MS = 25;
+/** So many jobs retryAll() gives back at a time. */
+const RETRIES_AT_ONCE = 512;
 const ADD_OPTIONS = [
   'id',
   'delayMs',
@@ -75,7 +80,6 @@ const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal',
 export class Queue<Data = unknown> {
   private readonly keys: QueueKeys;
   private readonly keepMs: number;
-  private readonly timetables: Schedules;
   private readonly adds: Together;
 
   /** @internal */
@@ -89,9 +93,8 @@ export class Queue<Data = unknown> {
     const { keepMs = 0, ...others } = checkObject('options', options);
     const [unknown] = Object.keys(others);
     if (unknown !== undefined) throw bad(`a queue has no option '${unknown}'; there is keepMs`);
-    this.keys = keysOf(name);
+    this.keys = new QueueKeys(name);
     this.keepMs = keepMs;
-    this.timetables = new Schedules(kv, ask, this.keys);
     this.adds = new Together(kv, () => AbortSignal.timeout(SETTLE_MS));
   }
 
@@ -157,7 +160,7 @@ export class Queue<Data = unknown> {
 
   /** The job with this id, in whatever state; undefined: there is none. */
   async get(id: string, options?: ReadOptions): Promise<JobView<Data> | undefined> {
-    const { jobs } = await this.page({ of: 'one', name: id }, options);
+    const { jobs } = await this.ask({ of: 'one', name: id }, options);
     return jobs[0] && viewOf<Data>(jobs[0]);
   }
 
@@ -166,11 +169,11 @@ export class Queue<Data = unknown> {
     state,
     ...options
   }: { readonly state?: JobState } & ReadOptions = {}): AsyncGenerator<JobView<Data>, void, void> {
-    if (state !== undefined && !STATES.includes(state))
-      throw bad(`state: '${state}' is none of ${STATES.join(', ')}`);
-    for (const of of state === undefined ? STATES : [state])
+    if (state !== undefined && !LISTED_STATES.includes(state))
+      throw bad(`state: '${state}' is none of ${LISTED_STATES.join(', ')}`);
+    for (const of of state === undefined ? LISTED_STATES : [state])
       for (let name: string | null = ''; name !== null; ) {
-        const page: JobsPage = await this.page({ of, name }, options);
+        const page: JobsPage = await this.ask({ of, name }, options);
         for (const job of page.jobs) yield viewOf<Data>(job);
         name = page.next;
       }
@@ -191,62 +194,70 @@ export class Queue<Data = unknown> {
    * fires, and it cannot finish any more.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    const { kv, ask, keys } = this;
-    await ask({ of: 'one', name: id });
-    const job = keys.jobs + id;
-    const change = kv.txn().if(compare.exists(job), compare.absent(`${keys.all}done/${id}`));
-    const { succeeded } = await change.then(op.delete(job)).commit({ reason: CANCELLED, ...options });
-    return succeeded;
+    return this.change(this.keys.cancel(id), { ...options, reason: whyCancelled(options.reason) });
   }
 
   /** No worker gets a job any more until resume(). Jobs that run go on. */
   async pause(options?: MutationOptions): Promise<void> {
-    await this.ask({ of: 'waiting', limit: 1 });
-    await this.kv.put(`${this.keys.all}paused`, '', options);
+    await this.change(this.keys.pause(true), options);
   }
 
   async resume(options?: MutationOptions): Promise<void> {
-    await this.kv.delete(`${this.keys.all}paused`, options);
+    await this.change(this.keys.pause(false), options);
   }
 
   /** Limits how many jobs begin, of all workers together. Null: no limit. */
   async setLimit(limit: QueueLimit | null, options?: MutationOptions): Promise<void> {
-    const key = `${this.keys.all}limit`;
-    if (limit === null) {
-      await this.kv.delete(key, options);
-      return;
-    }
-    const { jobs, perMs } = checkObject('limit', limit);
-    for (const [name, value] of Object.entries({ jobs, perMs }))
-      if (!Number.isSafeInteger(value) || value < 1)
-        throw bad(`${name}: ${value} is not a whole number from 1`);
-    await this.ask({ of: 'waiting', limit: 1 });
-    await this.kv.put(key, JSON.stringify({ jobs, perMs }), options);
+    await this.change(this.keys.limit(limit), options);
   }
 
   /** Is the queue paused, and what limit does it have? */
   async settings(): Promise<{ readonly paused: boolean; readonly limit: QueueLimit | null }> {
     const [paused, limit] = await Promise.all(
-      ['paused', 'limit'].map((key) => this.kv.get(this.keys.all + key)),
+      ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key)),
     );
-    return { paused: paused !== undefined, limit: limit ? recordIn<QueueLimit>(textOf(limit)) : null };
+    return { paused: paused !== undefined, limit: limit ? recordIn<QueueLimit>(limit) : null };
   }
 
   /**
    * Adds a job again and again: `{ cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }`, or `{ everyMs }`. Once for each time,
-   * however many programs say so. A schedule with the same id is replaced.
+   * however many programs say so. A schedule with the same id is replaced; said again as it is, it keeps its next time.
    */
-  async schedule(id: string, timetable: Timetable, data: Data, options: ScheduleOptions = {}): Promise<void> {
-    await this.timetables.set(id, timetable, data, { keepMs: this.keepMs, ...options });
+  async schedule(
+    id: string,
+    timetable: Timetable,
+    data: Data = null as Data,
+    options: ScheduleOptions = {},
+  ): Promise<void> {
+    const { kv, keys, keepMs } = this;
+    await this.change(keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now()));
+    for (const late = AbortSignal.timeout(PLAN_MS); !late.aborted; await pause(PLAN_LOOK_MS, late)) {
+      const entry = await kv.get(keys.of('schedule', id), PRESENT);
+      const nextMs = entry ? recordIn<Partial<Schedule>>(entry).nextMs : 0;
+      if (nextMs === null) throw bad(`schedule '${id}' is stored, but the leader finds no next time for it`);
+      if (nextMs !== undefined) return;
+    }
+    throw new KvdError(
+      'KVD_UNAVAILABLE',
+      'the schedule is stored, but no leader has begun it yet',
+      'unknown',
+    );
   }
 
-  async schedules(): Promise<readonly Schedule<Data>[]> {
-    return this.timetables.list<Data>();
+  async schedules(options: ReadOptions = {}): Promise<readonly Schedule<Data>[]> {
+    const { kv, keys } = this;
+    const found: Schedule<Data>[] = [];
+    for await (const entry of kv.scan({ ...options, prefix: keys.of('schedule') })) {
+      const id = entry.key.slice(keys.of('schedule').length);
+      const data = await kv.get(keys.of('scheduled', id), options);
+      found.push(withJson(scheduleJson(id, entry.text(), data?.text())));
+    }
+    return found;
   }
 
-  /** False: there is no such schedule. */
-  async unschedule(id: string): Promise<boolean> {
-    return this.timetables.remove(id);
+  /** False: there is no such schedule. Jobs that it has added stay. */
+  async unschedule(id: string, options?: MutationOptions): Promise<boolean> {
+    return this.change(this.keys.unschedule(id), options);
   }
 
   /** Counts the jobs, all at one moment. */
@@ -255,28 +266,27 @@ export class Queue<Data = unknown> {
     const revision = await kv.revision(options);
     const count = (range: { prefix?: string; from?: string; to?: string }): Promise<number> =>
       kv.count({ ...options, ...range, revision });
-    const now = `${keys.later}${String(Date.now()).padStart(16, '0')}`;
+    const now = keys.of('later', journalDigits(Date.now()));
     const [ready, due, delayed, running, failed] = await Promise.all([
-      count({ prefix: keys.ready }),
-      count({ from: keys.later, to: now }),
-      count({ prefix: keys.later, from: now }),
-      count({ prefix: keys.running }),
-      count({ prefix: keys.failed }),
+      count({ prefix: keys.of('ready') }),
+      count({ from: keys.of('later'), to: now }),
+      count({ prefix: keys.of('later'), from: now }),
+      count({ prefix: keys.of('running') }),
+      count({ prefix: keys.of('failed') }),
     ]);
     return { waiting: ready + due, delayed, running, failed };
   }
 
   /** The jobs whose attempts are used up. */
   async *failed(options: ReadOptions = {}): AsyncGenerator<FailedJob<Data>, void, void> {
-    for await (const entry of this.kv.scan({ ...options, prefix: this.keys.failed })) {
-      const id = entry.key.slice(this.keys.failed.length);
-      const { error, failedMs } = recordIn<{ readonly error: string; readonly failedMs: number }>(
-        textOf(entry),
-      );
-      const stored = await this.kv.get(this.keys.jobs + id, options);
+    const prefix = this.keys.of('failed');
+    for await (const entry of this.kv.scan({ ...options, prefix })) {
+      const id = entry.key.slice(prefix.length);
+      const { error, failedMs } = recordIn<FailedJob>(entry);
+      const stored = await this.kv.get(this.keys.of('job', id), options);
       if (stored === undefined) continue;
-      const { data, attempts } = recordIn<JobRecord>(textOf(stored));
-      const text = (): string => dataIn(stored.text()).text;
+      const { data, attempts } = recordIn<JobRecord>(stored);
+      const text = (): string => dataIn(stored.value).text;
       yield { id, data: data as Data, text, attempts, error, failedMs };
     }
   }
@@ -286,29 +296,36 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id
    */
   async retry(id: string, options: MutationOptions = {}): Promise<void> {
+    if (!(await this.beginAgain(id, options))) throw this.noFailed(id);
+  }
+
+  /** As retry(), for all jobs that have failed by now. Resolves with their number. */
+  async retryAll(options: MutationOptions = {}): Promise<number> {
+    const prefix = this.keys.of('failed');
+    const ids: string[] = [];
+    for await (const { key } of this.kv.scan({ ...PRESENT, prefix, keysOnly: true }))
+      ids.push(key.slice(prefix.length));
+    let count = 0;
+    while (ids.length > 0) {
+      const some = ids.splice(0, RETRIES_AT_ONCE).map((id) => this.beginAgain(id, options));
+      count += (await Promise.all(some)).filter(Boolean).length;
+    }
+    return count;
+  }
+
+  /** False: no failed job has this id. */
+  private async beginAgain(id: string, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
-    const hasFailed = compare.exists(keys.failed + id);
-    const move = (): Promise<{ readonly succeeded: boolean }> =>
-      kv
-        .txn()
-        .if(hasFailed)
-        .then(op.moveJob(this.name, id, 'waiting'))
-        .commit(options);
-    const { succeeded } = await move().catch(async (error: unknown) => {
+    const retry = keys.retry(id);
+    try {
+      return (await commit(kv, retry, options)).succeeded;
+    } catch (error) {
       if (!(error instanceof KvdError) || error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
-      const job = await kv.get(keys.jobs + id);
-      if (job === undefined) return { succeeded: false };
-      const { attempts, backoffMs } = recordIn<JobRecord>(textOf(job));
-      const data: JsonText = dataIn(job.text());
-      const left = [keys.failed, keys.tries, keys.jobs].map((prefix) => op.delete(prefix + id));
-      const again = op.enqueue(this.name, data, { id, attempts, backoffMs });
-      return kv
-        .txn()
-        .if(hasFailed)
-        .then(...left, again)
-        .commit(options);
-    });
-    if (!succeeded) throw this.noFailed(id);
+    }
+    const job = await kv.get(keys.of('job', id));
+    if (job === undefined) return false;
+    const success = [...keys.deletes(id, 'failed', 'tries'), ...addAgain(keys, { id, record: job.value })];
+    return (await commit(kv, { ...retry, success }, options)).succeeded;
   }
 
   /**
@@ -316,10 +333,7 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id
    */
   async drop(id: string, options: MutationOptions = {}): Promise<void> {
-    const { failed, tries, jobs } = this.keys;
-    const change = this.kv.txn().if(compare.exists(failed + id));
-    const gone = [failed, tries, jobs].map((prefix) => op.delete(prefix + id));
-    const { succeeded } = await change.then(...gone).commit(options);
+    const { succeeded } = await commit(this.kv, this.keys.drop(id), options);
     if (!succeeded) throw this.noFailed(id);
   }
 
@@ -327,8 +341,9 @@ export class Queue<Data = unknown> {
     return new KvdError('KVD_NOT_FOUND', `queue '${this.name}' has no failed job '${id}'`, 'not-done');
   }
 
-  private page(asked: Parameters<AskJobs>[0], options: ReadOptions = {}): Promise<JobsPage> {
-    const { consistency, ...others } = options;
-    return this.ask({ ...asked, ...(consistency && { consistency }) }, others as OperationOptions);
+  /** Says whether its conditions held. @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would not heed it */
+  private async change(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
+    await this.ask({ of: 'waiting', limit: 1 }, { ...options, ...PRESENT });
+    return (await commit(this.kv, parts, options)).succeeded;
   }
 }

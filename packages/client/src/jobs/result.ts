@@ -1,8 +1,7 @@
 /** Waits for the end of a job. */
-import { type JobsPage, KvdError } from '@kvd/protocol';
+import { CANCELLED, type JobsPage, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
-import { jsonIn } from './job-view.js';
-import type { QueueKeys } from './layout.js';
+import { viewOf } from './job-view.js';
 import type { AskJobs, Operations } from './operations.js';
 import { PRESENT } from './persist.js';
 
@@ -28,35 +27,35 @@ export async function resultOf(
   for (;;) {
     const leftMs = Math.min(ASK_MS, untilMs - performance.now());
     if (leftMs <= 0) throw late;
-    const how = { timeoutMs: leftMs, ...(signal && { signal }) };
+    const how = { ...PRESENT, timeoutMs: leftMs, ...(signal && { signal }) };
     const { jobs, next } = await ask({ of: 'one', name: id, after: 1 }, how).catch((error: unknown) => {
       if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_YET;
       throw error;
     });
-    const [job] = jobs;
-    if (job?.state === 'failed') throw failed(id, String(jsonIn(job.error)));
-    if (job !== undefined) return jsonIn(job.result);
+    const job = jobs[0] && viewOf(jobs[0]);
+    if (job?.state === 'failed') throw failed(id, String(job.error));
+    if (job !== undefined) return job.result;
     // The job has not ended yet.
     if (next !== null) continue;
     return endOf(kv, keys, id);
   }
 }
 
-/** The job is gone, with nothing to keep. The history says why. */
+/** The job is gone, with nothing to keep. The history says why: it was finished if it went while it ran. */
 async function endOf(kv: Operations, keys: QueueKeys, id: string): Promise<undefined> {
-  let last: { readonly type: string; readonly reason: string } | undefined;
-  for await (const { events, reason } of kv.history({ ...PRESENT, key: keys.jobs + id }))
-    for (const { type } of events) last = { type, reason };
-  if (last?.type !== 'delete') {
-    const message = `queue '${keys.queue}' knows no job '${id}': there was none, or its end is forgotten`;
-    throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
-  }
-  if (last.reason === CANCELLED) throw failed(id, CANCELLED);
-  return undefined;
+  const [gone, left] = await Promise.all(
+    (['job', 'running'] as const).map(async (kind) => {
+      let last: { readonly revision: number; readonly reason: string } | undefined;
+      for await (const change of kv.history({ ...PRESENT, key: keys.of(kind, id) }))
+        if (change.events.some(({ type }) => type === 'delete')) last = change;
+      return last;
+    }),
+  );
+  if (gone?.reason.startsWith(CANCELLED)) throw failed(id, gone.reason);
+  if (gone !== undefined && gone.revision === left?.revision) return undefined;
+  const message = `queue '${keys.queue}' knows no job '${id}': there was none, or its end is forgotten`;
+  throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
 }
-
-/** Noted in the history when a job is cancelled. */
-export const CANCELLED = 'the job was cancelled';
 
 function failed(id: string, why: string): KvdError {
   return new KvdError('KVD_JOB_FAILED', `job '${id}' has failed: ${why}`, 'not-done');

@@ -2,15 +2,16 @@
  * The time for which a worker is known to the cluster: its lease, with a key that belongs to it. When that is gone, its
  * jobs are given to others.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError, type QueueKeys } from '@kvd/protocol';
 import type { Lease } from '../lease.js';
-import type { QueueKeys } from './layout.js';
 import type { Operations } from './operations.js';
 
 export class Shift {
   /** Fires when others may have the jobs of this shift. */
   readonly signal: AbortSignal;
   readonly name: string;
+  /** The revision that has made its key. */
+  since = 0;
   private readonly ended = new AbortController();
 
   private constructor(
@@ -26,7 +27,7 @@ export class Shift {
   static async begin(kv: Operations, keys: QueueKeys, ttlMs: number, room: number | null): Promise<Shift> {
     const shift = new Shift(kv, keys, await kv.lease.grant({ ttlMs, keepAlive: true }));
     try {
-      await shift.make(room);
+      shift.since = await shift.make(room);
       return shift;
     } catch (error) {
       await shift.end();
@@ -36,11 +37,13 @@ export class Shift {
 
   /** The worker's key. */
   get key(): string {
-    return this.keys.workers + this.name;
+    return this.keys.of('worker', this.name);
   }
 
-  async make(room: number | null): Promise<void> {
-    await this.kv.put(this.key, room === null ? '' : JSON.stringify({ room }), { lease: this.lease.id });
+  /** Returns the revision. */
+  async make(room: number | null): Promise<number> {
+    const value = room === null ? '' : JSON.stringify({ room });
+    return (await this.kv.put(this.key, value, { lease: this.lease.id })).revision;
   }
 
   /** Jobs that are not given back by now are given to others. */

@@ -4,15 +4,14 @@
  * Rule: the cluster gives a worker's jobs to others only when its key is gone, and whatever ends a job names its claim.
  * Why: a worker that was paused, and does not know that its jobs were taken over, can finish none of them.
  */
-import { KvdError, type StoredJob } from '@kvd/protocol';
+import { type JobRecord, KvdError, LAST_WORKER_GONE, type QueueKeys, WORKER_GONE } from '@kvd/protocol';
 import type { Belongings } from '../belongings.js';
 import { onAbort } from '../dispatch/abort.js';
-import { type Employer, Job, textOf } from './job.js';
-import type { QueueKeys } from './layout.js';
-import { type HeldJob, heldJob } from './moves.js';
-import { takeBackJobs, takeJobs } from './old-clusters.js';
+import { recordIn } from './job-view.js';
+import { type Employer, Job, type Notes, textOf, TIMER_MS_MAX } from './job.js';
+import { type GivenJob, takeBackJobs, takeJobs } from './old-clusters.js';
 import type { AskJobs, Operations } from './operations.js';
-import { mayPass, pause, persist } from './persist.js';
+import { mayPass, pause, persist, PRESENT } from './persist.js';
 import { Shift } from './shift.js';
 import { Together } from './together.js';
 
@@ -43,8 +42,6 @@ const LOOK_MS = 100;
 const LOOKS_PER_UPGRADE = 50;
 /** How long one question for jobs may wait. */
 const ASK_MS = 30_000;
-/** The longest time that a timer can take. */
-const TIMER_MS_MAX = 2 ** 30;
 /** After these errors, a worker takes a new lease and goes on. */
 const BEGINS_ANEW: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
@@ -59,11 +56,16 @@ export class Worker<Data = unknown> {
   readonly signal: AbortSignal;
   private readonly failure = new AbortController();
   private readonly closing = new AbortController();
-  private readonly jobs = new Map<string, Job<Data>>();
-  /** How many jobs were given to this worker and have not ended. */
-  private begun = 0;
-  /** Called when a job has ended. */
-  private wake: () => void = () => undefined;
+  /** The jobs that it has, with their claims. */
+  private readonly jobs = new Map<Job<Data>, number>();
+  /** One for each job that was given to this worker, until it has ended. */
+  private readonly tasks = new Set<Promise<void>>();
+  /** How many handlers run. A handler may go on after job.finish(), while the cluster gives the next job. */
+  private handlers = 0;
+  /** Jobs that wait for a handler to return. */
+  private readonly turns: (() => void)[] = [];
+  private readonly givenUp = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
+  private hasWarnedOfResult = false;
   private readonly ended: Promise<void>;
 
   /** @internal */
@@ -84,22 +86,12 @@ export class Worker<Data = unknown> {
    */
   async close({ timeoutMs = TIMER_MS_MAX }: { readonly timeoutMs?: number } = {}): Promise<void> {
     this.closing.abort();
-    const timer = setTimeout(() => this.giveBackAll(), Math.min(timeoutMs, TIMER_MS_MAX));
+    const giveUp = (): void => {
+      for (const job of this.jobs.keys()) job.stop(this.givenUp);
+    };
+    const timer = setTimeout(giveUp, Math.min(timeoutMs, TIMER_MS_MAX));
     await this.ended;
     clearTimeout(timer);
-  }
-
-  private giveBackAll(): void {
-    const why = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
-    for (const job of this.jobs.values()) {
-      job.stop(why);
-      // A job that cannot be given back is free when the worker's lease ends. Its handler may go on for ever.
-      const forget = (): void => {
-        this.begun -= 1;
-        this.wake();
-      };
-      void job.release().then(forget, forget);
-    }
   }
 
   private async run(): Promise<void> {
@@ -111,9 +103,12 @@ export class Worker<Data = unknown> {
         const { concurrency, ttlMs } = this.options;
         const shift = await Shift.begin(kv, keys, ttlMs, isOld ? null : concurrency);
         const employer = { ...this.place, shift, isOld, ends: new Together(kv, () => shift.signal) };
+        onAbort(shift.signal, () => {
+          for (const job of this.jobs.keys()) if (!job.isOver) job.lose(shift.signal.reason as KvdError);
+        });
         try {
           await (isOld ? this.takeAll(employer) : this.hearAll(employer));
-          await this.untilDone(shift);
+          await Promise.all(this.tasks);
         } finally {
           await shift.end();
         }
@@ -130,7 +125,7 @@ export class Worker<Data = unknown> {
 
   private async isOld(): Promise<boolean> {
     try {
-      await this.place.ask({ of: 'waiting', limit: 1 });
+      await this.place.ask({ of: 'waiting', limit: 1 }, PRESENT);
       return false;
     } catch (error) {
       if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return true;
@@ -143,16 +138,18 @@ export class Worker<Data = unknown> {
     const { shift } = employer;
     const { ask } = this.place;
     const over = AbortSignal.any([this.closing.signal, shift.signal]);
-    let after = 0;
+    let after = shift.since - 1;
     const hear = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
-      const asked = { of: 'worker', name: shift.name, after, consistency } as const;
-      const { jobs, next } = await persist(() => ask(asked, { timeoutMs: ASK_MS, signal }), signal);
+      const asked = { of: 'worker', name: shift.name, after } as const;
+      const { jobs, next, revision } = await persist(
+        () => ask(asked, { consistency, timeoutMs: ASK_MS, signal }),
+        signal,
+      );
+      if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
       // The worker was touched: these are all jobs that it still has.
-      if (next === null) this.loseOthers(new Set(jobs.map(({ id }) => id)));
-      // Several jobs may have been given at once, with the same claim.
-      const given = jobs.filter(({ claim }) => claim > after);
-      for (const job of given) void this.begin(employer, job);
-      after = Math.max(after, ...given.map(({ claim }) => claim));
+      if (next === null) this.loseOthers(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
+      for (const job of jobs) if (job.claim > after) this.begin(employer, job);
+      after = Math.max(after, revision);
     };
     while (!over.aborted)
       await hear('stale', over).catch((error: unknown) => {
@@ -164,7 +161,8 @@ export class Worker<Data = unknown> {
   }
 
   private loseOthers(held: ReadonlySet<string>): void {
-    for (const [id, job] of this.jobs) if (!held.has(id) && !job.isLeaving && !job.isOver) job.lose();
+    for (const [job, claim] of this.jobs)
+      if (!held.has(`${claim} ${job.id}`) && !job.isLeaving && !job.isOver) job.lose();
   }
 
   /** Takes jobs from a cluster that does not hand them out, until it does. */
@@ -172,9 +170,9 @@ export class Worker<Data = unknown> {
     const { kv, keys, shift } = employer;
     const over = AbortSignal.any([this.closing.signal, shift.signal]);
     for (let look = 1; !over.aborted; look += 1) {
-      const free = this.options.concurrency - this.begun;
+      const free = this.options.concurrency - this.tasks.size;
       const jobs = free > 0 ? await takeJobs(kv, keys, shift, free) : [];
-      for (const job of jobs) void this.begin(employer, job);
+      for (const job of jobs) this.begin(employer, job);
       if (jobs.length > 0) continue;
       if (look % LOOKS_PER_UPGRADE === 0 && !(await this.isOld())) return;
       await takeBackJobs(kv, keys);
@@ -182,58 +180,64 @@ export class Worker<Data = unknown> {
     }
   }
 
-  private async untilDone(shift: Shift): Promise<void> {
-    while (!shift.signal.aborted && this.begun > 0)
-      await new Promise<void>((resolve) => {
-        this.wake = resolve;
-        const forget = onAbort(shift.signal, resolve);
-        this.wake = () => {
-          forget();
-          resolve();
-        };
-      });
-  }
-
-  private async begin(employer: Employer, given: StoredJob): Promise<void> {
-    this.begun += 1;
-    try {
-      const job = given.record.length > 0 ? given : await this.whole(given, employer.shift);
-      if (job !== undefined) await this.doJob(employer, job);
-    } catch (error) {
-      // Otherwise the job would stay with this worker for ever.
-      if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end();
-    }
-    this.begun -= 1;
-    this.wake();
+  private begin(employer: Employer, given: GivenJob): void {
+    const task = this.doJob(employer, given)
+      .catch(async (error: unknown) => {
+        // Otherwise the job would stay with this worker for ever.
+        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end();
+      })
+      .finally(() => this.tasks.delete(task));
+    this.tasks.add(task);
   }
 
   /** A job that was too large to come with others. Undefined: it was cancelled. */
-  private async whole({ id, claim }: StoredJob, { signal }: Shift): Promise<StoredJob | undefined> {
-    const { jobs } = await persist(() => this.place.ask({ of: 'one', name: id }, { signal }), signal);
+  private async whole({ id, claim }: GivenJob, { signal }: Shift): Promise<GivenJob | undefined> {
+    const { jobs } = await persist(
+      () => this.place.ask({ of: 'one', name: id }, { ...PRESENT, signal }),
+      signal,
+    );
     return jobs.find((job) => job.claim === claim);
   }
 
-  private async doJob(employer: Employer, given: StoredJob): Promise<void> {
-    const { held, problem } = readJob(given);
-    const job = new Job<Data>(employer, held);
-    this.jobs.set(job.id, job);
+  private async doJob(employer: Employer, told: GivenJob): Promise<void> {
+    const given = told.record.length > 0 ? told : await this.whole(told, employer.shift);
+    if (given === undefined || employer.shift.signal.aborted) return;
+    const { record, notes, problem } = readJob(given);
+    const job = new Job<Data>(employer, given, record, notes);
+    this.jobs.set(job, given.claim);
     try {
-      if (this.closing.signal.aborted) await job.release();
-      else if (problem !== '') await this.fail(job, new Error(problem));
-      else await this.attempt(job, held.record.attemptTimeoutMs);
+      await (problem === undefined ? this.attempt(job) : this.fail(job, problem));
     } finally {
-      if (this.jobs.get(job.id) === job) this.jobs.delete(job.id);
+      this.jobs.delete(job);
     }
   }
 
-  private async attempt(job: Job<Data>, timeoutMs: number | undefined): Promise<void> {
+  private async attempt(job: Job<Data>): Promise<void> {
     let returned: unknown;
     try {
-      returned = await withinTime(job, timeoutMs, () => this.handler(job));
+      returned = await this.runInTurn(job);
     } catch (error) {
-      return this.fail(job, error);
+      return error === this.givenUp ? job.release() : this.fail(job, error);
     }
-    await job.end(returned);
+    await job.end(returned, (why) => {
+      if (!this.hasWarnedOfResult)
+        warn(`job '${job.id}' is done, but its result is not kept`, why, 'KVD_BAD_REQUEST');
+      this.hasWarnedOfResult = true;
+    });
+  }
+
+  /** Runs the handler once fewer than `concurrency` do. */
+  private async runInTurn(job: Job<Data>): Promise<unknown> {
+    if (this.handlers < this.options.concurrency) this.handlers += 1;
+    else await new Promise<void>((resolve) => this.turns.push(resolve));
+    try {
+      if (this.closing.signal.aborted || job.isOver) throw this.givenUp;
+      return await job.run(this.handler);
+    } finally {
+      const next = this.turns.shift();
+      if (next === undefined) this.handlers -= 1;
+      else next();
+    }
   }
 
   private async fail(job: Job<Data>, error: unknown): Promise<void> {
@@ -249,41 +253,25 @@ export class Worker<Data = unknown> {
   }
 }
 
-function readJob(given: StoredJob): { readonly held: HeldJob; readonly problem: string } {
+/** `problem`: why the job has failed without another attempt. */
+function readJob({ id, attempt, ...given }: GivenJob): {
+  readonly record: JobRecord;
+  readonly notes: Notes;
+  readonly problem?: unknown;
+} {
   try {
-    const held = heldJob(given);
-    const isLate = held.attempt > held.record.attempts;
-    return { held, problem: isLate ? 'the worker of the last attempt is gone' : '' };
-  } catch (error) {
-    const { id, claim, attempt } = given;
-    const record = { data: null, attempts: 0, backoffMs: 0 };
-    return { held: { id, claim, attempt, record, text: '{"data":null}', notes: '' }, problem: String(error) };
+    const key = `job '${id}'`;
+    const record = recordIn<JobRecord>({ key, value: given.record });
+    const notes = given.notes.length === 0 ? {} : recordIn<Notes>({ key, value: given.notes });
+    if (!Number.isSafeInteger(record.attempts) || !Number.isSafeInteger(record.backoffMs))
+      throw new Error(`${key} says not how often it may begin: was it edited by hand?`);
+    return { record, notes, ...(attempt > record.attempts && { problem: new Error(LAST_WORKER_GONE) }) };
+  } catch (problem) {
+    return { record: { data: null, attempts: 0, backoffMs: 0 }, notes: {}, problem };
   }
 }
 
-/** Rejects when the time is over, whatever the handler does. */
-async function withinTime(
-  job: Pick<Job, 'stop'>,
-  timeoutMs: number | undefined,
-  handle: () => unknown,
-): Promise<unknown> {
-  if (timeoutMs === undefined) return handle();
-  let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<never>((_, reject) => {
-    const why = new KvdError('KVD_TIMEOUT', `the attempt took longer than ${timeoutMs} ms`, 'unknown');
-    timer = setTimeout(() => {
-      job.stop(why);
-      reject(why);
-    }, timeoutMs);
-  });
-  try {
-    return await Promise.race([handle(), late]);
-  } finally {
-    clearTimeout(timer);
-  }
-}
-
-function warn(what: string, error: unknown): void {
+function warn(what: string, error: unknown, code = 'KVD_JOB_FAILED'): void {
   const [reason, detail] = error instanceof Error ? [error.message, error.stack ?? ''] : [textOf(error), ''];
-  process.emitWarning(`${what}: ${reason}`, { type: 'KvdJobWarning', code: 'KVD_JOB_FAILED', detail });
+  process.emitWarning(`${what}: ${reason}`, { type: 'KvdJobWarning', code, detail });
 }

@@ -1,5 +1,13 @@
-/** `kvctl queue add`, `work`, `status`, `failed`, `retry` and `drop`. */
-import { type Job, JsonText } from '@kvd/client';
+/** The commands of `kvctl queue`. */
+import {
+  type Job,
+  type JobState,
+  JsonText,
+  type Queue,
+  type QueueLimit,
+  type ScheduleOptions,
+  type Timetable,
+} from '@kvd/client';
 import { writeJson } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import type { Context } from '../context.js';
@@ -10,35 +18,56 @@ import { runProgram } from '../program/program.js';
 import { anyAborted, stoppable } from '../stop.js';
 import { readValue } from './kv.js';
 
-export interface QueueAddArgs {
+interface QueueArgs {
   readonly name: string;
-  readonly data: string;
-  readonly id?: string | undefined;
-  readonly delayMs?: number | undefined;
-  readonly attempts?: number | undefined;
-  readonly backoffMs?: number | undefined;
 }
 
-export async function queueAdd(context: Context, args: QueueAddArgs): Promise<ExitCode> {
-  const { name, data, id, delayMs, attempts, backoffMs } = args;
-  // Read before connecting, as in put().
-  const bytes = data === '-' ? await readValue(context.encoding) : parseBytes(data, context.encoding);
-  const options = {
-    ...(id !== undefined && { id }),
-    ...(delayMs !== undefined && { delayMs }),
-    ...(attempts !== undefined && { attempts }),
-    ...(backoffMs !== undefined && { backoffMs }),
-  };
+interface JobArgs extends QueueArgs {
+  readonly id: string;
+}
+
+/** Times are in ms. */
+interface TermArgs {
+  readonly data: string;
+  readonly attempts: number | undefined;
+  readonly backoff: number | undefined;
+  readonly priority: number | undefined;
+  readonly attemptTimeout: number | undefined;
+  readonly keep: number | undefined;
+}
+
+/** Makes a command that does something with a queue. Where `act` returns why it could not, that is a negative answer. */
+const onQueue =
+  <Args>(act: (queue: Queue, args: Args, context: Context) => Promise<string | void>) =>
+  (context: Context, args: Args & QueueArgs): Promise<ExitCode> =>
+    context.withClient(async (client) => {
+      const missing = await act(client.queue(args.name), args, context);
+      if (missing === undefined) return EXIT.done;
+      context.out.negative('KVD_NOT_FOUND', `queue '${args.name}' has no ${missing}`);
+      return EXIT.negative;
+    });
+
+export async function queueAdd(
+  context: Context,
+  args: QueueArgs & TermArgs & { readonly id: string | undefined; readonly delay: number | undefined },
+): Promise<ExitCode> {
+  const data = await dataOf(context, args);
+  const options = { id: args.id, delayMs: args.delay, ...termsOf(args), ...context.note };
   return context.withClient(async (client) => {
-    const job = await client.queue(name).add(dataOf(bytes), { ...options, ...context.note });
+    const job = await client.queue(args.name).add(data, options);
     if (job.added) await context.out.result({ ...job }, job.id);
     else context.out.negative('KVD_CONDITION_FALSE', `there is a job ${job.id}`);
     return job.added ? EXIT.done : EXIT.negative;
   });
 }
 
-/** Data that is not JSON counts as text. */
-function dataOf(bytes: Uint8Array): JsonText | string {
+function termsOf({ attempts, backoff, priority, attemptTimeout, keep }: TermArgs): ScheduleOptions {
+  return { attempts, backoffMs: backoff, priority, attemptTimeoutMs: attemptTimeout, keepMs: keep };
+}
+
+/** Data that is not JSON counts as text. It is read before connecting, as in put(). */
+async function dataOf({ encoding }: Context, { data }: TermArgs): Promise<JsonText | string> {
+  const bytes = data === '-' ? await readValue(encoding) : parseBytes(data, encoding);
   if (!isUtf8(bytes)) throw usage('the data of a job is text');
   const text = Buffer.from(bytes).toString();
   try {
@@ -48,8 +77,7 @@ function dataOf(bytes: Uint8Array): JsonText | string {
   }
 }
 
-export interface QueueWorkArgs {
-  readonly name: string;
+interface QueueWorkArgs extends QueueArgs {
   readonly concurrency: number;
   readonly ttlMs: number;
   /** End after so many attempts. */
@@ -94,43 +122,117 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
   );
 }
 
-export async function queueStatus(context: Context, { name }: { readonly name: string }): Promise<ExitCode> {
-  return context.withClient(async (client) => {
-    const status = await client.queue(name).status();
-    const lines = Object.entries(status).map(([state, count]) => `${state}\t${count}`);
-    await context.out.result({ ...status }, lines.join('\n'));
-    return EXIT.done;
-  });
-}
+export const queueStatus = onQueue(async (queue, _, { out }) => {
+  const [status, { paused, limit }] = await Promise.all([queue.status(), queue.settings()]);
+  const lines = Object.entries(status).map(([state, count]) => `${state}\t${count}`);
+  if (paused) lines.push('paused\tyes');
+  if (limit) lines.push(`limit\t${limit.jobs}/${limit.perMs / 1_000}`);
+  await out.result({ ...status, ...(paused && { paused }), ...(limit && { limit }) }, lines.join('\n'));
+});
 
-export async function queueFailed(context: Context, { name }: { readonly name: string }): Promise<ExitCode> {
-  return context.withClient(async (client) => {
-    for await (const { failedMs, text, ...job } of client.queue(name).failed()) {
-      const time = new Date(failedMs).toISOString();
-      const json = writeJson({ ...job, data: new JsonText(text()), time }, '');
-      await context.out.result(new JsonText(json), `${job.id}\t${time}\t${job.error.split('\n', 1)[0]}`);
+const timeOf = (ms: number): string => new Date(ms).toISOString();
+const firstLine = (text = ''): string => String(text).split('\n', 1)[0] ?? '';
+
+export const queueList = onQueue(
+  async (queue, { state }: { readonly state: JobState | undefined }, { out }) => {
+    for await (const job of queue.jobs(state && { state })) {
+      const progress = JSON.stringify(job.progress) ?? '-';
+      const data = inOneLine(new JsonText(job.text()));
+      const columns = [
+        job.id,
+        job.state,
+        `${job.attempt}/${job.attempts}`,
+        progress,
+        data,
+        firstLine(job.error),
+      ];
+      await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
     }
-    return EXIT.done;
+  },
+);
+
+export const queueShow = onQueue(async (queue, { id }: JobArgs, { out }) => {
+  const job = await queue.get(id);
+  if (job === undefined) return `job '${id}'`;
+  const lines = Object.entries(job).map(([field, value]: [string, unknown]) => {
+    if (field.endsWith('Ms')) return `${field.slice(0, -2)}\t${timeOf(value as number)}`;
+    return `${field}\t${typeof value === 'string' ? value : field === 'data' ? job.text() : JSON.stringify(value)}`;
   });
+  return out.result(new JsonText(job.json()), lines.join('\n'));
+});
+
+export const queueFailed = onQueue(async (queue, _, { out }) => {
+  for await (const { failedMs, text, ...job } of queue.failed()) {
+    const time = timeOf(failedMs);
+    const json = writeJson({ ...job, data: new JsonText(text()), time }, '');
+    await out.result(new JsonText(json), `${job.id}\t${time}\t${firstLine(job.error)}`);
+  }
+});
+
+export async function queueRetry(
+  context: Context,
+  { name, id, all }: QueueArgs & { readonly id: string | undefined; readonly all: boolean },
+): Promise<ExitCode> {
+  if (all === (id !== undefined)) throw usage('name either a job, or --all');
+  return onQueue(async (queue, _, { out, note }) => {
+    if (id !== undefined) return queue.retry(id, note).then(() => out.result({ id }, 'done'));
+    const retried = await queue.retryAll(note);
+    return out.result({ retried }, `retried ${retried}`);
+  })(context, { name });
 }
 
-export interface QueueJobArgs {
-  readonly name: string;
-  readonly id: string;
+export const queueDrop = onQueue(async (queue, { id }: JobArgs, { out, note }) => {
+  await queue.drop(id, note);
+  await out.result({ id }, 'done');
+});
+
+export const queueCancel = onQueue(async (queue, { id }: JobArgs, { out, note }) =>
+  (await queue.cancel(id, note)) ? out.result({ id }, 'done') : `job '${id}' that is not done`,
+);
+
+export const queuePause = onQueue(async (queue, _, { out, note }) => {
+  await queue.pause(note);
+  await out.result({ paused: true }, 'done');
+});
+
+export const queueResume = onQueue(async (queue, _, { out, note }) => {
+  await queue.resume(note);
+  await out.result({ paused: false }, 'done');
+});
+
+export const queueLimit = onQueue(
+  async (queue, { rate }: { readonly rate: QueueLimit | null }, { out, note }) => {
+    await queue.setLimit(rate, note);
+    await out.result({ limit: rate }, 'done');
+  },
+);
+
+export async function queueSchedule(
+  context: Context,
+  args: JobArgs & TermArgs & { readonly cron: string; readonly timeZone: string | undefined },
+): Promise<ExitCode> {
+  const { id, cron, timeZone } = args;
+  const data = await dataOf(context, args);
+  const when = /^[\d.]+s$/.test(cron) ? { everyMs: Math.round(Number.parseFloat(cron) * 1_000) } : { cron };
+  return onQueue(async (queue) => {
+    await queue.schedule(id, { ...when, timeZone } as Timetable, data, termsOf(args));
+    await printSchedules(queue, context, id);
+  })(context, args);
 }
 
-export async function queueRetry(context: Context, { name, id }: QueueJobArgs): Promise<ExitCode> {
-  return context.withClient(async (client) => {
-    await client.queue(name).retry(id, context.note);
-    await context.out.result({ id }, 'done');
-    return EXIT.done;
-  });
+export const queueSchedules = onQueue((queue, _, context) => printSchedules(queue, context));
+
+async function printSchedules(queue: Queue, { out }: Context, only?: string): Promise<void> {
+  for (const { id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data, json } of await queue.schedules()) {
+    if (only !== undefined && id !== only) continue;
+    const when = cron === undefined ? `${everyMs / 1_000}s` : `${cron} (${timeZone})`;
+    await out.result(
+      new JsonText(json()),
+      [id, when, nextMs ? timeOf(nextMs) : '-', JSON.stringify(data)].join('\t'),
+    );
+  }
 }
 
-export async function queueDrop(context: Context, { name, id }: QueueJobArgs): Promise<ExitCode> {
-  return context.withClient(async (client) => {
-    await client.queue(name).drop(id, context.note);
-    await context.out.result({ id }, 'done');
-    return EXIT.done;
-  });
-}
+export const queueUnschedule = onQueue(async (queue, { id }: JobArgs, { out, note }) =>
+  (await queue.unschedule(id, note)) ? out.result({ id }, 'done') : `schedule '${id}'`,
+);

@@ -39,13 +39,13 @@ const tellAll: Tell = (result) =>
 export function readMutation(
   requester: Requester,
   request: IncomingMessage,
-  defaultReason = '',
+  reasonOf = (given: string): string => given,
 ): (command: Mutation, tell?: Tell) => Promise<Answer> {
   refuseConditions(request);
   const timeoutMs = timeoutOf(request);
   const idempotencyKey = idempotencyKeyOf(request);
   const { principal, reason: given } = noteOf(request);
-  const reason = given || defaultReason;
+  const reason = reasonOf(given);
   const client = request.socket;
   return async (mutation, tell = tellAll) => {
     const encode = (origin: Origin): Uint8Array => {

@@ -178,7 +178,7 @@ async function change(
     const message = 'an Idempotency-Key needs ifUnchangedSince, and goes without parts';
     throw new KvdError('KVD_BAD_REQUEST', message);
   }
-  const mutate = readMutation(requester, call.request, restoreReason(wanted));
+  const mutate = readMutation(requester, call.request, (given) => given || restoreReason(wanted));
   const refusal = async (): Promise<Answer | null> => {
     const changed = await changedSince(since, keysChanged(requester, call, { from, to }, since));
     return changed === null ? null : errorAnswer('KVD_CONDITION_FALSE', `${changed}; nothing was done`);

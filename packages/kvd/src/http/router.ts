@@ -45,13 +45,12 @@ import type { LocalRoutes } from './local-routes.js';
 import type { LogStreams } from './log-routes.js';
 import { getMembers, postMembers } from './member-routes.js';
 import { pageAnswer } from './page-routes.js';
-import { cancelJob, getJobs, postJob } from './queue-routes.js';
+import { queueRoute, scheduleRoute } from './queue-routes.js';
 import { Query, splitKey } from './query.js';
 import { withRevisions } from './query-times.js';
 import { type Answer, errorAnswer, jsonAnswer, sendAnswer } from './respond.js';
 import { restore } from './restore-routes.js';
 import { scan } from './scan-routes.js';
-import { deleteSchedule, listSchedules, putSchedule } from './schedule-routes.js';
 import { search } from './search-routes.js';
 import type { SlotRoutes } from './slot-routes.js';
 import type { SnapshotStreams } from './snapshot-routes.js';
@@ -212,11 +211,11 @@ const ROUTES: Readonly<Record<string, Route>> = {
       readEntries(requester, watches, asked, asked.rawKey, asked.rawQuery),
     POST: plain(simple(appendEntry)),
   },
-  '/v1/queues/': { GET: simple(getJobs), POST: simple(postJob), DELETE: plain(simple(cancelJob)) },
+  '/v1/queues/': { GET: simple(queueRoute), POST: simple(queueRoute), DELETE: plain(simple(queueRoute)) },
   '/v1/schedules/': {
-    GET: plain(simple(listSchedules)),
-    PUT: simple(putSchedule),
-    DELETE: plain(simple(deleteSchedule)),
+    GET: simple(scheduleRoute),
+    PUT: simple(scheduleRoute),
+    DELETE: plain(simple(scheduleRoute)),
   },
   '/v1/txn': { POST: plain(simple(postTxn)) },
   '/v1/outcome': { POST: plain(simple(postOutcome)) },

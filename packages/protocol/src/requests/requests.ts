@@ -307,7 +307,7 @@ export interface StoredJob {
 export interface JobsPage {
   readonly type: 'jobs';
   readonly jobs: readonly StoredJob[];
-  /** Where the next page begins; null: this is the last. Of a worker, null means that these are all that it has. */
+  /** Where the next page begins; null: this is the last. Of a worker, null means that these are all that it has; see also WORKER_GONE. */
   readonly next: string | null;
   readonly revision: Revision;
 }

@@ -156,7 +156,8 @@ function enqueue(
     if (present(branch, jobOf(made)) === null) name = made;
   }
   const done = versions.get(`${prefix}done/${utf8(name)}`);
-  const isOver = call.level >= JOBS_LEVEL && done !== null && recordIn(done.value)['keepMs'] === 0;
+  const { keepMs: keptMs, endMs } = recordIn(done?.value);
+  const isOver = call.level >= JOBS_LEVEL && (keptMs === 0 || Number(endMs) + Number(keptMs) <= call.wallMs);
   if (present(branch, jobOf(name)) !== null && !isOver) return { type: 'enqueued', id: name, added: false };
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
   const rank =
@@ -212,6 +213,7 @@ function moveJob(
   changed.set(left, null);
   const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
   const json = text(value);
+  const start = 'startMs' in record ? `,"startMs":${Number(record['startMs'])}` : '';
   if (to === 'waiting') {
     if (left === failed?.key) set(`tries/${id}`, null);
     set(`ready/${order}`, id);
@@ -222,13 +224,13 @@ function moveJob(
   } else if (to === 'failed')
     set(
       `failed/${id}`,
-      `{"error":${json || 'null'},"failedMs":${call.wallMs},${JSON.stringify(place).slice(1)}`,
+      `{"error":${json || 'null'},"failedMs":${call.wallMs},${JSON.stringify(place).slice(1, -1)}${start}}`,
     );
   else if (keys.length > 1) set(`job/${id}`, null);
   else {
     const untilMs = call.wallMs + Math.max(keepMs, 60_000);
     const result = json === '' ? '' : `,"result":${json}`;
-    set(`done/${id}`, `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${call.wallMs}${result}}`);
+    set(`done/${id}`, `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${call.wallMs}${start}${result}}`);
   }
   return { type: 'job-moved', moved: true };
 }

@@ -345,8 +345,6 @@ export class Reference {
       const key = `kvd/queue/${queue}/schedule/${id}`;
       const record = recordIn(versions.get(key)?.value);
       if (versions.get(key) === null || (record['nextMs'] ?? 0) !== atMs || atMs > caller.wallMs) return [];
-      const next = { ...record, ...(atMs > 0 && { lastMs: atMs }), nextMs: nextMs === 0 ? null : nextMs };
-      const put = op.put(key, JSON.stringify(next), { keepLease: true });
       const data = Buffer.from(versions.get(`kvd/queue/${queue}/scheduled/${id}`)?.value ?? 'null', 'latin1');
       const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
       const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
@@ -354,7 +352,10 @@ export class Reference {
       const isHeldUp =
         versions.get(`kvd/queue/${queue}/paused`) !== null &&
         waiting.some((place) => versions.get(place)?.value === last);
-      return atMs === 0 || isHeldUp ? [put] : [put, { ...job, data }];
+      const isRun = atMs > 0 && !isHeldUp;
+      const next = { ...record, ...(isRun && { lastMs: atMs }), nextMs: nextMs === 0 ? null : nextMs };
+      const put = op.put(key, JSON.stringify(next), { keepLease: true });
+      return isRun ? [put, { ...job, data }] : [put];
     });
     const txn = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] } as const;
     const done = plainTxn(versions, txn, this.txnCall(caller));

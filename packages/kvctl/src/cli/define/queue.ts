@@ -1,5 +1,19 @@
 /** The commands that add jobs and do them. */
-import { maybe, number, NUMBER_MAX, program, text } from '../option-kinds.js';
+import { JOB_PRIORITY_MAX, LISTED_STATES } from '@kvd/protocol';
+import { usage } from '../../errors.js';
+import {
+  flag,
+  maybe,
+  number,
+  NUMBER_MAX,
+  oneOf,
+  program,
+  read,
+  readOr,
+  secondsAsMs,
+  text,
+  wholeNumber,
+} from '../option-kinds.js';
 import { command, late, type Rows } from '../table.js';
 import { ASKS, CHANGES, CHANGES_KEYS, READS } from './globals.js';
 
@@ -8,10 +22,40 @@ const ATTEMPTS_MAX = 1_000_000;
 const CONCURRENCY_MAX = 1_024;
 
 const queue = () => import('../../commands/queue.js');
-const inMs = (seconds: number | undefined): number | undefined =>
-  seconds === undefined ? undefined : seconds * 1_000;
 const name = text('the name of the queue');
 const id = text('the id of the job');
+const schedule = text('the id of the schedule');
+const data = text('JSON, or else a text; - reads it from stdin');
+
+/** Seconds, which the command gets as ms. */
+const seconds = (describe: string, minMs = 0) =>
+  read(describe, (given, option) => secondsAsMs(option, given, minMs, SECONDS_MAX * 1_000));
+
+/** What jobs have that are added now, or by a schedule. */
+const terms = {
+  attempts: number('begin it this many times before it counts as failed [3]', 1, ATTEMPTS_MAX),
+  backoff: seconds(
+    'wait this many seconds before the second attempt, and twice as long before each next [1]',
+  ),
+  priority: read('a higher one goes first; it may be below 0 [0]', (given, option) => {
+    if (/^-?\d+$/.test(given) && Math.abs(Number(given)) <= JOB_PRIORITY_MAX) return Number(given);
+    throw usage(
+      `${option}: '${given}' is not a whole number from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`,
+    );
+  }),
+  'attempt-timeout': seconds('an attempt that takes more seconds has failed [never]', 1),
+  keep: seconds('keep its id taken, and its result known, for so many seconds after the end [0]'),
+};
+
+const rate = readOr('JOBS/SECONDS, as 10/1; or none', undefined, (given) => {
+  if (given === 'none') return null;
+  const [, jobs, time = ''] = /^(.+)\/(.+)$/.exec(given) ?? [];
+  if (jobs === undefined) throw usage(`'${given}' is neither JOBS/SECONDS, as 10/1 is, nor none`);
+  return {
+    jobs: wholeNumber('JOBS', jobs, 1, NUMBER_MAX),
+    perMs: secondsAsMs('SECONDS', time, 1, SECONDS_MAX * 1_000),
+  };
+});
 
 export const QUEUE: Rows = {
   'queue add <name> <data>': command({
@@ -19,18 +63,12 @@ export const QUEUE: Rows = {
     uses: CHANGES_KEYS,
     has: {
       name,
-      data: text('JSON, or else a text; - reads it from stdin'),
+      data,
       id: maybe('name the job: while there is one with this id, none is added'),
-      delay: number('do not begin it before this many seconds have passed', 0, SECONDS_MAX),
-      attempts: number('begin it this many times before it counts as failed [3]', 1, ATTEMPTS_MAX),
-      backoff: number(
-        'wait this many seconds before the second attempt, and twice as long before each next [1]',
-        0,
-        SECONDS_MAX,
-      ),
+      delay: seconds('do not begin it before this many seconds have passed'),
+      ...terms,
     },
-    run: (context, { delay, backoff, ...args }) =>
-      late(queue, 'queueAdd')(context, { ...args, delayMs: inMs(delay), backoffMs: inMs(backoff) }),
+    run: late(queue, 'queueAdd'),
   }),
   'queue work <name> [program]': command({
     about: 'run a program for each job',
@@ -52,16 +90,28 @@ export const QUEUE: Rows = {
     has: { name },
     run: late(queue, 'queueStatus'),
   }),
+  'queue list <name>': command({
+    about: 'list jobs: id, state, attempts, progress, data and error',
+    uses: READS,
+    has: { name, state: oneOf(LISTED_STATES, 'only those in this state', { requiresArg: true }) },
+    run: late(queue, 'queueList'),
+  }),
+  'queue show <name> <id>': command({
+    about: 'show all that is known of a job',
+    uses: READS,
+    has: { name, id },
+    run: late(queue, 'queueShow'),
+  }),
   'queue failed <name>': command({
     about: 'list the jobs whose attempts are used up, with their errors',
     uses: READS,
     has: { name },
     run: late(queue, 'queueFailed'),
   }),
-  'queue retry <name> <id>': command({
+  'queue retry <name> [id]': command({
     about: 'let a failed job begin again',
     uses: CHANGES,
-    has: { name, id },
+    has: { name, id: maybe('the id of the job'), all: flag('all failed jobs') },
     run: late(queue, 'queueRetry'),
   }),
   'queue drop <name> <id>': command({
@@ -69,5 +119,54 @@ export const QUEUE: Rows = {
     uses: CHANGES,
     has: { name, id },
     run: late(queue, 'queueDrop'),
+  }),
+  'queue cancel <name> <id>': command({
+    about: 'take a job out of its queue, also one that runs',
+    uses: CHANGES,
+    has: { name, id },
+    run: late(queue, 'queueCancel'),
+  }),
+  'queue pause <name>': command({
+    about: 'let no worker begin a job',
+    uses: CHANGES,
+    has: { name },
+    run: late(queue, 'queuePause'),
+  }),
+  'queue resume <name>': command({
+    about: 'end a pause',
+    uses: CHANGES,
+    has: { name },
+    run: late(queue, 'queueResume'),
+  }),
+  'queue limit <name> <rate>': command({
+    about: 'limit how many jobs begin, of all workers together',
+    uses: CHANGES,
+    has: { name, rate },
+    run: late(queue, 'queueLimit'),
+  }),
+  'queue schedule <name> <id> <cron> <data>': command({
+    about: 'add a job again and again',
+    uses: ASKS,
+    has: {
+      name,
+      id: schedule,
+      cron: text("a line of cron, as '0 7 * * 1-5'; or every so many seconds, as 90s"),
+      data,
+      'time-zone': maybe('read the line of cron in this time zone, as Europe/Berlin [UTC]'),
+      ...terms,
+    },
+    run: late(queue, 'queueSchedule'),
+  }),
+  'queue schedules <name>': command({
+    about: 'list the schedules, with their next times',
+    uses: READS,
+    has: { name },
+    run: late(queue, 'queueSchedules'),
+  }),
+  'queue unschedule <name> <id>': command({
+    about: 'end a schedule',
+    uses: CHANGES,
+    has: { name, id: schedule },
+    run: late(queue, 'queueUnschedule'),
   }),
 };

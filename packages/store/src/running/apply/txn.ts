@@ -196,7 +196,7 @@ class Branch {
     const job = keyText(Buffer.from(jobs + name));
     const { wallMs, level, queues } = this.call;
     const known = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
-    const isOver = known?.doneHead(asText(name))?.isTaken === false;
+    const isOver = known?.isOver(asText(name), wallMs) === true;
     const added = isOver || this.recordOf(job) === null;
     this.results.push({ type: 'enqueued', id: name, added });
     if (!added) return null;

@@ -4,12 +4,7 @@
  * Rule: a mark counts until its newest job is older than the time of the limit.
  * Why: so in no stretch of that length more jobs begin than are allowed, wherever it begins.
  */
-import type { ClusterMs } from '@kvd/protocol';
-
-export interface Limit {
-  readonly jobs: number;
-  readonly perMs: number;
-}
+import type { ClusterMs, QueueLimit } from '@kvd/protocol';
 
 /** So many jobs began up to this time. */
 export type Begun = readonly (readonly [clusterMs: ClusterMs, jobs: number])[];
@@ -18,16 +13,16 @@ export type Begun = readonly (readonly [clusterMs: ClusterMs, jobs: number])[];
 const GRAINS = 16;
 
 /** Marks that are too old, or were written by another cluster whose time is ahead, do not count. */
-function counted(begun: Begun, { perMs }: Limit, now: ClusterMs): Begun {
+function counted(begun: Begun, { perMs }: QueueLimit, now: ClusterMs): Begun {
   return begun.filter(([ms]) => ms <= now && ms > now - perMs);
 }
 
-export function mayBegin(limit: Limit | null, begun: Begun, now: ClusterMs): number {
+export function mayBegin(limit: QueueLimit | null, begun: Begun, now: ClusterMs): number {
   if (limit === null) return Number.POSITIVE_INFINITY;
   return counted(begun, limit, now).reduce((left, [, jobs]) => left - jobs, limit.jobs);
 }
 
-export function withBegun(limit: Limit, begun: Begun, now: ClusterMs, jobs: number): Begun {
+export function withBegun(limit: QueueLimit, begun: Begun, now: ClusterMs, jobs: number): Begun {
   const marks = counted(begun, limit, now);
   const [ms, last] = marks.at(-1) ?? [0, 0];
   const grainMs = limit.perMs / GRAINS;

@@ -1,7 +1,7 @@
 /** What the operations of transactions do to the keys of a job (JOBS.md, "Keys"). Pure. */
 import { type Enqueue, jobPlace, type MoveJob } from '@kvd/protocol';
 import { asText } from './queue-table.js';
-import type { Place } from './queue-index.js';
+import { type Place, wholeIn } from './queue-index.js';
 
 /** A result is known for so long at least, also where the id is free at once. */
 const RESULT_MS = 60_000;
@@ -25,7 +25,7 @@ type KeyChange = readonly [key: string, value: Uint8Array | null | 'tried'];
 /** @param place where the job is, with the order that it gets if it waits again */
 export function changesOfMove(
   { to, delayMs, keepMs, value, id: name }: MoveJob,
-  { key, state, order, wallMs }: Place & { readonly wallMs: number },
+  { key, state, order, startMs, wallMs }: Place & { readonly wallMs: number },
 ): readonly KeyChange[] {
   const id = asText(name);
   const left: KeyChange = [key, null];
@@ -42,14 +42,14 @@ export function changesOfMove(
       ];
     case 'failed': {
       const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
-      const rest = `,${JSON.stringify({ failedMs: wallMs, ...place }).slice(1)}`;
+      const rest = `,${JSON.stringify({ failedMs: wallMs, ...place, startMs }).slice(1)}`;
       const error = value.length === 0 ? Buffer.from('null') : value;
       return [left, [`failed/${id}`, Buffer.concat([Buffer.from('{"error":'), error, Buffer.from(rest)])]];
     }
     case 'done': {
       if (value.length === 0 && keepMs === 0) return [left, [`job/${id}`, null]];
       const untilMs = wallMs + Math.max(keepMs, RESULT_MS);
-      const head = JSON.stringify({ untilMs, keepMs, endMs: wallMs }).slice(0, -1);
+      const head = JSON.stringify({ untilMs, keepMs, endMs: wallMs, startMs }).slice(0, -1);
       const result = value.length === 0 ? '}' : ',"result":';
       const end = value.length === 0 ? '' : '}';
       return [left, [`done/${id}`, Buffer.concat([Buffer.from(head + result), value, Buffer.from(end)])]];
@@ -59,6 +59,5 @@ export function changesOfMove(
 
 /** How many attempts have ended without finishing the job. */
 export function triesIn(value: Uint8Array | null): number {
-  const tries = Number(value === null ? 0 : Buffer.from(value).toString());
-  return Number.isSafeInteger(tries) && tries >= 0 ? tries : 0;
+  return wholeIn(Number(value === null ? 0 : Buffer.from(value).toString())) ?? 0;
 }

@@ -6,12 +6,13 @@ import {
   journalDigits,
   PAGE_BYTES_MAX,
   type StoredJob,
+  WORKER_GONE,
 } from '@kvd/protocol';
 import { asBuffer } from '../../bytes/bytes.js';
 import type { StateModel } from '../apply/model.js';
 import { valueOf } from '../state/kv-record.js';
 import { triesIn } from './job-changes.js';
-import { jsonIn, type Place, type QueueIndex } from './queue-index.js';
+import { jsonIn, type Place, type QueueIndex, wholeIn, type Worker } from './queue-index.js';
 import { asName, asText, prefixOf } from './queue-table.js';
 
 const EMPTY = Buffer.alloc(0);
@@ -25,7 +26,12 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
   const page = (jobs: readonly StoredJob[], next: string | null = null): JobsPage => {
     return { type: 'jobs', jobs, next, revision: model.revision };
   };
-  if (of === 'worker') return ofWorker(queue, asText(name), after, reader, page);
+  if (of === 'worker') {
+    const worker = queue?.workers.get(asText(name));
+    if (worker?.isThere) return ofWorker(worker, after, reader, page);
+    // A replica that is behind may not have its key yet.
+    return after > 0 && model.revision > after ? page([], WORKER_GONE) : null;
+  }
   if (of === 'one') {
     const job = reader.read(asText(name));
     const isOver = job === null || job.endMs > 0;
@@ -43,14 +49,11 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
 
 /** The jobs that a worker does not know yet. If it was touched, also the others, without what is in them. */
 function ofWorker(
-  queue: QueueIndex | undefined,
-  name: string,
+  worker: Worker,
   after: number,
   reader: Reader,
   page: (jobs: readonly StoredJob[], next: string | null) => JobsPage,
 ): JobsPage | null {
-  const worker = queue?.workers.get(name);
-  if (worker?.isThere !== true) return null;
   const isTouched = worker.touched > after;
   const jobs = [...worker.jobs].filter(([, claim]) => isTouched || claim > after);
   if (jobs.length === 0 && !isTouched) return null;
@@ -88,20 +91,23 @@ class Reader {
       claim: queue.claimOf(id),
       error: keptIn('error'),
       notes: keptIn('notes'),
-      ...this.times(place, hasRoom ? this.valueOf(queue, place.key) : EMPTY),
+      ...this.times(place, isOver ? valueIn(place.key) : EMPTY),
     };
     this.bytes += job.record.length + job.notes.length + job.error.length + job.result.length;
     return job;
   }
 
   private times(
-    { state, key }: Place,
+    { state, key, startMs = 0 }: Place,
     value: Uint8Array,
   ): Pick<StoredJob, 'startMs' | 'endMs' | 'result'> & {
     readonly error?: Uint8Array;
   } {
     const none = { startMs: 0, endMs: 0, result: EMPTY };
-    const ms = (time: unknown): number => (Number.isSafeInteger(time) ? (time as number) : 0);
+    const ended = (start: unknown, end: unknown) => ({
+      startMs: wholeIn(start) ?? 0,
+      endMs: wholeIn(end) || 1,
+    });
     switch (state) {
       case 'waiting':
         return none;
@@ -111,17 +117,17 @@ class Reader {
           startMs: Number(key.slice('later/'.length, 'later/'.length + journalDigits(0).length)),
         };
       case 'running':
-        return { ...none, startMs: ms(jsonIn(value)['startMs']) };
+        return { ...none, startMs };
       case 'failed': {
-        const { error = null, failedMs } = jsonIn(value);
-        return { ...none, endMs: ms(failedMs) || 1, error: Buffer.from(JSON.stringify(error)) };
+        const { error = null, failedMs, startMs } = jsonIn(value);
+        return { ...none, ...ended(startMs, failedMs), error: Buffer.from(JSON.stringify(error)) };
       }
       case 'done': {
         const bytes = asBuffer(value);
         const at = bytes.indexOf(RESULT);
         const head = jsonIn(at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]));
         const result = at < 0 ? EMPTY : bytes.subarray(at + RESULT.length, -1);
-        return { ...none, endMs: ms(head['endMs']) || 1, result };
+        return { ...ended(head['startMs'], head['endMs']), result };
       }
     }
   }

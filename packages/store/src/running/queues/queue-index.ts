@@ -7,9 +7,17 @@
  * Texts have one character a byte, as keys in memory do (bytes.ts). A text that a key of a job does not explain is left
  * alone: somebody wrote it by hand.
  */
-import { type ClusterMs, JOB_ROOM_MAX, type JobState, journalDigits, type Timetable } from '@kvd/protocol';
+import {
+  type ClusterMs,
+  JOB_DELAY_MS_MAX,
+  JOB_ROOM_MAX,
+  type JobState,
+  journalDigits,
+  type QueueLimit,
+  type Timetable,
+} from '@kvd/protocol';
 import { asBuffer, keyText } from '../../bytes/bytes.js';
-import { type Begun, type Limit, mayBegin } from './begin-limit.js';
+import { type Begun, mayBegin } from './begin-limit.js';
 import { SortedTexts } from './sorted-texts.js';
 
 /** Where a job is. */
@@ -19,6 +27,8 @@ export interface Place {
   readonly key: string;
   /** Its place in the order of the queue; empty: that is not known. */
   readonly order: string;
+  /** Of a job that runs: when the attempt began. Clients of 0.3.0 do not note it. */
+  readonly startMs?: number | undefined;
 }
 
 export interface Worker {
@@ -39,21 +49,21 @@ export interface Schedule {
   readonly nextMs: number | null;
 }
 
-interface Running {
+interface Running extends Place {
   readonly worker: string;
-  readonly order: string;
 }
 
-export interface DoneHead {
+interface DoneHead {
+  /** The job and its result are known until then. */
   readonly untilMs: number;
-  /** False: another job may have the id. */
-  readonly isTaken: boolean;
+  /** From then on, another job may have the id. */
+  readonly freeMs: number;
 }
 
 /** Keys that are kept for a job, and go with it. */
 const KEPT = ['tries', 'error', 'notes', 'done'] as const;
 /** Only the state writes this, so it always begins so. */
-const DONE = /^\{"untilMs":(\d{1,16}),"keepMs":(\d{1,16}),/;
+const DONE = /^\{"untilMs":(\d{1,16}),"keepMs":(\d{1,16}),"endMs":(\d{1,16})/;
 const ORDER = /^(?:[+:]\d{6}-)?\d{16}$/;
 const LATER = /^\d{16}-(.*)$/;
 
@@ -73,7 +83,7 @@ export class QueueIndex {
   readonly gone = new SortedTexts();
   readonly schedules = new Map<string, Schedule>();
   isPaused = false;
-  limit: Limit | null = null;
+  limit: QueueLimit | null = null;
   begun: Begun = [];
   private readonly running = new Map<string, Running>();
   private readonly failed = new Map<string, string>();
@@ -85,8 +95,9 @@ export class QueueIndex {
   constructor(readonly name: string) {}
 
   get isEmpty(): boolean {
-    const { lists, workers, schedules, kept, isPaused, limit } = this;
-    if (isPaused || limit !== null || workers.size + schedules.size + kept.size > 0) return false;
+    const { lists, workers, schedules, kept, isPaused, limit, begun } = this;
+    if (isPaused || limit !== null || workers.size + schedules.size + kept.size + begun.length > 0)
+      return false;
     return Object.values(lists).every(({ size }) => size === 0);
   }
 
@@ -108,7 +119,7 @@ export class QueueIndex {
 
   placeOf(id: string): Place | undefined {
     const running = this.running.get(id);
-    if (running !== undefined) return { state: 'running', key: `running/${id}`, order: running.order };
+    if (running !== undefined) return running;
     const waits = this.waiting.get(id);
     const key = typeof waits === 'object' ? waits[0] : waits;
     if (key !== undefined) {
@@ -133,8 +144,9 @@ export class QueueIndex {
     return this.lists.waiting.firstWith(`${order} `) === undefined;
   }
 
-  doneHead(id: string): DoneHead | undefined {
-    return this.doneHeads.get(id);
+  /** Is the job done, and its id free for another one? */
+  isOver(id: string, wallMs: number): boolean {
+    return (this.doneHeads.get(id)?.freeMs ?? Number.POSITIVE_INFINITY) <= wallMs;
   }
 
   /** The keys besides `job`, behind the prefix, that are there because of the job. */
@@ -220,10 +232,16 @@ export class QueueIndex {
       if (worker !== undefined) this.settle(before.worker, worker);
     }
     const record = jsonIn(value);
-    const { worker: name } = record;
+    const { worker: name, startMs } = record;
     const order = orderIn(record);
     if (typeof name !== 'string' || order === '') return;
-    this.running.set(id, { worker: name, order });
+    this.running.set(id, {
+      state: 'running',
+      key: `running/${id}`,
+      order,
+      worker: name,
+      startMs: wholeIn(startMs),
+    });
     this.lists.running.add(`${order} ${id}`);
     const worker = this.workerNamed(name);
     worker.jobs.set(id, revision);
@@ -244,9 +262,10 @@ export class QueueIndex {
     const before = this.doneHeads.get(id);
     if (before !== undefined) this.lists.done.delete(`${journalDigits(before.untilMs)} ${id}`);
     this.doneHeads.delete(id);
-    const [, until, keep] = DONE.exec(value === null ? '' : asBuffer(value).toString('latin1', 0, 64)) ?? [];
+    const [, until, keep, end] =
+      DONE.exec(value === null ? '' : asBuffer(value).toString('latin1', 0, 96)) ?? [];
     if (until === undefined) return;
-    const head = { untilMs: Number(until), isTaken: Number(keep) > 0 };
+    const head = { untilMs: Number(until), freeMs: keep === '0' ? 0 : Number(end) + Number(keep) };
     this.doneHeads.set(id, head);
     this.lists.done.add(`${journalDigits(head.untilMs)} ${id}`);
   }
@@ -262,7 +281,7 @@ export class QueueIndex {
     const worker = this.workerNamed(name);
     const { room } = jsonIn(value);
     worker.isThere = value !== null;
-    worker.room = Number.isSafeInteger(room) ? Math.min(room as number, JOB_ROOM_MAX) : 0;
+    worker.room = Math.min(wholeIn(room) ?? 0, JOB_ROOM_MAX);
     worker.touched = revision;
     this.settle(name, worker);
   }
@@ -290,16 +309,17 @@ export class QueueIndex {
   }
 
   private noteSchedule(id: string, value: Uint8Array | null): void {
-    const { cron, timeZone, everyMs, nextMs = 0 } = jsonIn(value);
+    const { cron, timeZone, everyMs, nextMs } = jsonIn(value);
     this.schedules.delete(id);
-    const next = Number.isSafeInteger(nextMs) || nextMs === null ? (nextMs as number | null) : 0;
+    const next = nextMs === null ? null : (wholeIn(nextMs) ?? 0);
+    const every = wholeIn(everyMs) ?? 0;
     if (typeof cron === 'string')
       this.schedules.set(id, {
         timetable: { cron, ...(typeof timeZone === 'string' && { timeZone }) },
         nextMs: next,
       });
-    else if (Number.isSafeInteger(everyMs) && (everyMs as number) > 0)
-      this.schedules.set(id, { timetable: { everyMs: everyMs as number }, nextMs: next });
+    else if (every > 0 && every <= JOB_DELAY_MS_MAX)
+      this.schedules.set(id, { timetable: { everyMs: every }, nextMs: next });
   }
 }
 
@@ -321,15 +341,21 @@ export function jsonIn(value: Uint8Array | null): Readonly<Record<string, unknow
   }
 }
 
+/** A field of a record that is a whole number from 0. Undefined if it is something else. */
+export function wholeIn(field: unknown): number | undefined {
+  return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
+}
+
 /** Clients of 0.3.0 write the number alone. */
 function orderIn({ order, place }: Readonly<Record<string, unknown>>): string {
   if (typeof order === 'string' && ORDER.test(order)) return order;
-  return Number.isSafeInteger(place) && (place as number) >= 0 ? journalDigits(place as number) : '';
+  const number = wholeIn(place);
+  return number === undefined ? '' : journalDigits(number);
 }
 
-function asLimit({ jobs, perMs }: Readonly<Record<string, unknown>>): Limit | null {
-  const isOne = [jobs, perMs].every((each) => Number.isSafeInteger(each) && (each as number) > 0);
-  return isOne ? { jobs: jobs as number, perMs: perMs as number } : null;
+function asLimit(record: Readonly<Record<string, unknown>>): QueueLimit | null {
+  const [jobs, perMs] = [record['jobs'], record['perMs']].map(wholeIn);
+  return jobs && perMs ? { jobs, perMs } : null;
 }
 
 function asBegun(json: Readonly<Record<string, unknown>>): Begun {

@@ -1,5 +1,5 @@
 /** All queues, as their keys describe them. The table is not written to the disk: load-queues.ts makes it of the keys. */
-import { TENDED_MAX } from '@kvd/protocol';
+import { op, scheduledJobId, TENDED_MAX } from '@kvd/protocol';
 import { type Moment, type QueuesToTend, waitsFor } from '@kvd/replica';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../state/kv-record.js';
@@ -80,9 +80,14 @@ export class QueueTable {
     for (const queue of this.lively) {
       if (queues.length === TENDED_MAX || schedules.length === TENDED_MAX) break;
       const name = asName(queue.name);
-      if (queue.hasWork(clusterMs, wallMs)) queues.push(name);
+      if (queue.hasWork(clusterMs, wallMs) && fitsCommand(queue.name, '')) queues.push(name);
       for (const [id, { timetable, nextMs }] of queue.schedules)
-        if (nextMs !== null && nextMs <= wallMs && schedules.length < TENDED_MAX)
+        if (
+          nextMs !== null &&
+          nextMs <= wallMs &&
+          schedules.length < TENDED_MAX &&
+          fitsCommand(queue.name, id)
+        )
           schedules.push({ queue: name, id: asName(id), atMs: nextMs, timetable });
     }
     return { queues, schedules };
@@ -94,6 +99,16 @@ export class QueueTable {
       this.news?.add(waitsFor({ of: 'worker', queue: asName(queue.name), name: asName(worker) }));
     else if (ENDS.has(kind))
       this.news?.add(waitsFor({ of: 'one', queue: asName(queue.name), name: asName(rest) }));
+  }
+}
+
+/** Can a command name this queue, and the jobs of this schedule? Keys that are put by hand may have any bytes. */
+function fitsCommand(queue: string, schedule: string): boolean {
+  try {
+    op.enqueue(asName(queue), null, { id: scheduledJobId(asName(schedule), 0) });
+    return [queue, schedule].every((text) => asText(asName(text)) === text);
+  } catch {
+    return false;
   }
 }
 

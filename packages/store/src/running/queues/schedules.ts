@@ -4,10 +4,17 @@
  * Rule: a time counts only if the schedule still waits for it.
  * Why: two leaders may propose the same one.
  */
-import { JOB_ATTEMPTS, JOB_BACKOFF_MS, op, type ScheduleTime, type TxnOperation } from '@kvd/protocol';
+import {
+  JOB_ATTEMPTS,
+  JOB_BACKOFF_MS,
+  op,
+  scheduledJobId,
+  type ScheduleTime,
+  type TxnOperation,
+} from '@kvd/protocol';
 import type { KeySpace } from '../apply/key-space.js';
 import { valueOf } from '../state/kv-record.js';
-import { jsonIn, type QueueIndex } from './queue-index.js';
+import { jsonIn, type QueueIndex, wholeIn } from './queue-index.js';
 import { asText, prefixOf, type QueueTable } from './queue-table.js';
 
 interface Around {
@@ -29,22 +36,18 @@ export function operationsOfTimes(
       return record === null ? null : valueOf(record);
     };
     const schedule = jsonIn(valueIn('schedule'));
-    const next = { ...schedule, ...(atMs > 0 && { lastMs: atMs }), nextMs: nextMs === 0 ? null : nextMs };
+    const isRun = atMs > 0 && !isHeldUp(queue, id, wholeIn(schedule['lastMs']));
+    const next = { ...schedule, ...(isRun && { lastMs: atMs }), nextMs: nextMs === 0 ? null : nextMs };
     const put = op.put(`kvd/queue/${name}/schedule/${id}`, JSON.stringify(next), { keepLease: true });
-    if (atMs === 0 || isHeldUp(queue, id, schedule['lastMs'])) return [put];
+    if (!isRun) return [put];
     const data = valueIn('scheduled') ?? Buffer.from('null');
-    return [put, { ...jobOf(schedule), type: 'enqueue', queue: name, id: jobIdAt(id, atMs), data }];
+    return [put, { ...jobOf(schedule), type: 'enqueue', queue: name, id: scheduledJobId(id, atMs), data }];
   });
 }
 
 /** After a pause one run is wanted, and not all that were missed. */
-function isHeldUp(queue: QueueIndex, id: string, lastMs: unknown): boolean {
-  if (!queue.isPaused || !Number.isSafeInteger(lastMs)) return false;
-  return queue.placeOf(asText(jobIdAt(id, lastMs as number)))?.state === 'waiting';
-}
-
-function jobIdAt(schedule: string, atMs: number): string {
-  return `${schedule}@${new Date(atMs).toISOString()}`;
+function isHeldUp(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
+  return queue.isPaused && queue.placeOf(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }
 
 function jobOf(schedule: Readonly<Record<string, unknown>>) {

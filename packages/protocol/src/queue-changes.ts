@@ -1,0 +1,159 @@
+/** The keys of a queue, and the transactions by which the client and HTTP look after it (JOBS.md). Pure. */
+import type { Compare, TxnParts } from './index.js';
+import { KvdError } from './errors.js';
+import { writeJson } from './json/json-text.js';
+import type { EnqueueOptions } from './operations/enqueue.js';
+import type { JobTarget, MoveJobOptions } from './operations/move-job.js';
+import { op, type TxnOperation } from './operations/operations.js';
+import { type JobRecord, type QueueLimit, queuePrefix } from './queues.js';
+import { checkTimetable, scheduledJobId, type Timetable } from './schedules.js';
+
+/** What the jobs of a schedule have. */
+export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
+
+/** Where a worker leaves a job. */
+export interface Leaving extends MoveJobOptions {
+  readonly to: JobTarget;
+}
+
+/** Begins the reason in the history when a job is cancelled. */
+export const CANCELLED = 'the job was cancelled';
+/** The error of a job that no worker has ended. */
+export const LAST_WORKER_GONE = 'the worker of the last attempt is gone';
+
+/** A pause between attempts does not get longer than this. */
+const BACKOFF_MS_MAX = 24 * 3_600_000;
+/** Characters that are kept of the error of an attempt. */
+const ERROR_LENGTH_MAX = 4_000;
+
+/** Where a job goes after an attempt that has failed. */
+export function afterFailure({ attempts, backoffMs }: JobRecord, attempt: number, error: string): Leaving {
+  const value = error.slice(0, ERROR_LENGTH_MAX);
+  if (attempt >= attempts) return { to: 'failed', value };
+  return {
+    to: 'delayed',
+    value,
+    delayMs: backoffMs && Math.min(backoffMs * 2 ** (attempt - 1), BACKOFF_MS_MAX),
+  };
+}
+
+/** The reason to note for a cancelled job. Those who wait for its result read it there. */
+export function whyCancelled(reason = ''): string {
+  return reason === '' ? CANCELLED : `${CANCELLED}: ${reason}`;
+}
+
+type Kind =
+  | 'job'
+  | 'ready'
+  | 'later'
+  | 'running'
+  | 'failed'
+  | 'done'
+  | 'tries'
+  | 'notes'
+  | 'worker'
+  | 'schedule'
+  | 'scheduled'
+  | 'said';
+
+const txn = (compares: readonly Compare[], ...success: readonly TxnOperation[]): TxnParts => ({
+  compares,
+  success,
+  failure: [],
+});
+
+export class QueueKeys {
+  readonly prefix: string;
+
+  /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no queue can have the name */
+  constructor(readonly queue: string) {
+    this.prefix = queuePrefix(queue);
+  }
+
+  /** The key of a job, a worker or a schedule. Without an id, the prefix of all of this kind. */
+  of(kind: Kind, id = ''): string {
+    return `${this.prefix}${kind}/${id}`;
+  }
+
+  /** Deletes a job in any state. */
+  remove(id: string): TxnParts {
+    return txn([this.has('job', id)], ...this.deletes(id, 'job'));
+  }
+
+  /** Deletes a job unless it is done. */
+  cancel(id: string): TxnParts {
+    return txn([this.has('job', id), this.has('done', id, false)], ...this.deletes(id, 'job'));
+  }
+
+  /** Deletes a failed job, also below level 6. */
+  drop(id: string): TxnParts {
+    return txn([this.has('failed', id)], ...this.deletes(id, 'failed', 'tries', 'job'));
+  }
+
+  retry(id: string): TxnParts {
+    return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
+  }
+
+  /** Does the operations if the job still runs with this claim. */
+  whileHeld(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
+    const key = Buffer.from(this.of('running', id));
+    return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
+  }
+
+  pause(isPaused: boolean): TxnParts {
+    const key = `${this.prefix}paused`;
+    return txn([], isPaused ? op.put(key, '') : op.delete(key));
+  }
+
+  limit(limit: QueueLimit | null): TxnParts {
+    const key = `${this.prefix}limit`;
+    if (limit === null) return txn([], op.delete(key));
+    const { jobs, perMs } = limit ?? {};
+    for (const [name, value] of Object.entries({ jobs, perMs }))
+      if (!Number.isSafeInteger(value) || value < 1)
+        throw new KvdError('KVD_BAD_REQUEST', `${name}: ${value} is not a whole number from 1`);
+    return txn([], op.put(key, JSON.stringify({ jobs, perMs })));
+  }
+
+  /**
+   * Rule: a schedule that is said again as it is keeps its next time.
+   * Why: programs say it at every start, and would put off its jobs or skip one.
+   */
+  schedule(
+    id: string,
+    timetable: Timetable,
+    data: unknown,
+    options: ScheduleOptions,
+    nowMs: number,
+  ): TxnParts {
+    const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, ...others } = options;
+    for (const name of Object.keys(others))
+      throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${name}'`);
+    // Refuses what no job could have.
+    for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
+    const terms = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
+    const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...terms });
+    const said = op.put(this.of('said', id), record);
+    const putData = op.put(this.of('scheduled', id), writeJson(data, 'data'));
+    return {
+      compares: [
+        this.has('schedule', id),
+        { key: said.key, target: 'value', comparison: '=', value: said.value },
+      ],
+      success: [putData],
+      failure: [putData, said, op.put(this.of('schedule', id), record)],
+    };
+  }
+
+  unschedule(id: string): TxnParts {
+    return txn([this.has('schedule', id)], ...this.deletes(id, 'schedule', 'scheduled', 'said'));
+  }
+
+  deletes(id: string, ...kinds: readonly Kind[]): readonly TxnOperation[] {
+    return kinds.map((kind) => op.delete(this.of(kind, id)));
+  }
+
+  private has(kind: Kind, id: string, exists = true): Compare {
+    return { key: Buffer.from(this.of(kind, id)), target: 'exists', exists };
+  }
+}

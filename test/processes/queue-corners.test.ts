@@ -1,0 +1,193 @@
+/** What the manual promises of jobs where things are not usual, at a follower. */
+import { once } from 'node:events';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { type Job, op } from '@kvd/client';
+import t from 'tap';
+import { startCluster } from '../support/cluster.js';
+
+t.setTimeout(200_000);
+
+const cluster = await startCluster({ replicas: 3 });
+t.teardown(() => cluster.close());
+const follower = cluster.address(((await cluster.leader()) % 3) + 1);
+const kv = await cluster.connect(follower);
+t.teardown(() => kv.close());
+const until = (what: string, holds: () => unknown) =>
+  cluster.waitFor(what, async () => ((await holds()) ? true : undefined));
+await until('the level', () =>
+  kv
+    .queue('q')
+    .resume()
+    .then(
+      () => true,
+      () => false,
+    ),
+);
+
+async function post(path: string, options: RequestInit = {}) {
+  const answer = await fetch(`http://${follower}/v1/queues/${path}`, { method: 'POST', ...options });
+  const json = JSON.parse((await answer.text()) || '{}') as { readonly id?: string; readonly claim?: string };
+  return { status: answer.status, ...json };
+}
+const workersOf = (queue: string) => kv.count({ prefix: `kvd/queue/${queue}/worker/` });
+
+t.test('an idle worker asks once, and waits', async (t) => {
+  const queue = kv.queue('idle');
+  const counted = queue as unknown as { ask: (...args: unknown[]) => Promise<unknown> };
+  const { ask } = counted;
+  let questions = 0;
+  counted.ask = (...args) => ((questions += 1), ask(...args));
+  const worker = queue.work(() => undefined);
+  await until('the worker', () => workersOf('idle'));
+  for (let i = 0; i < 30; i += 1) await kv.put('other', '');
+  t.ok(questions <= 4, `${questions} questions`);
+  await worker.close();
+});
+
+t.test('an id is free again after keepMs, and a job tells its times', async (t) => {
+  const queue = kv.queue('kept', { keepMs: 1_500 });
+  const worker = queue.work(() => 'sent');
+  await queue.add(1, { id: 'a' });
+  t.equal(await queue.result('a'), 'sent');
+  const { addedMs = 0, startMs = 0, endMs = 0 } = (await queue.get('a')) ?? {};
+  t.ok(addedMs > 0 && addedMs <= startMs && startMs <= endMs, `${addedMs} ${startMs} ${endMs}`);
+  await worker.close();
+  await until('the id', async () => (await queue.add(2, { id: 'a' })).added);
+  const keptMs = ((await queue.get('a'))?.addedMs ?? 0) - endMs;
+  t.ok(keptMs >= 1_500 && keptMs < 50_000, `${keptMs} ms, though its result would be known for a minute`);
+});
+
+t.test('result() does not say that a job is done which was deleted', async (t) => {
+  const queue = kv.queue('deleted');
+  await queue.add(1, { id: 'a' });
+  await kv.delete('kvd/queue/deleted/job/a');
+  await t.rejects(queue.result('a'), { code: 'KVD_NOT_FOUND' });
+});
+
+t.test('a schedule that each start of a program says again keeps its time', async (t) => {
+  const queue = kv.queue('again');
+  await queue.schedule('s', { everyMs: 3_600_000 }, 1);
+  const [first] = await queue.schedules();
+  await queue.schedule('s', { everyMs: 3_600_000 }, 2);
+  await fetch(`http://${follower}/v1/schedules/again/s?every_ms=3600000`, { method: 'PUT', body: '3' });
+  t.same(await queue.schedules(), [{ ...first, data: 3 }]);
+  for (const wrong of [
+    { everyMs: 2 ** 53 - 1 },
+    { cron: '0 7 * * *', timeZone: 'Mars' },
+    { cron: '0 0 31 2 *' },
+  ])
+    await t.rejects(queue.schedule('s', wrong, 4), { code: 'KVD_BAD_REQUEST' });
+});
+
+t.test('after a pause a schedule runs once', async (t) => {
+  const queue = kv.queue('paused');
+  await queue.pause();
+  await queue.schedule('s', { everyMs: 20 }, null);
+  await until('many times', async () => ((await kv.get('kvd/queue/paused/schedule/s'))?.version ?? 0) > 8);
+  t.match(await queue.status(), { waiting: 1 });
+  await queue.unschedule('s');
+});
+
+t.test('keys by hand that no command can name do not stop the leader', async (t) => {
+  const long = 'x'.repeat(2_000);
+  await kv.put('kvd/queue/hand/schedule/huge', `{"everyMs":${2 ** 53 - 1}}`);
+  await kv.put('kvd/queue/hand/schedule/early', '{"everyMs":100000,"nextMs":-5}');
+  await kv.put(`kvd/queue/hand/schedule/${long}`, '{"everyMs":10}');
+  await kv.put(`kvd/queue/${long}/later/${'1'.padStart(16, '0')}-${'1'.padStart(16, '0')}`, 'a');
+  const queue = kv.queue('hand');
+  await queue.add(1, { id: 'a', delayMs: 300 });
+  const worker = queue.work(() => 'done');
+  t.equal(await queue.result('a'), 'done');
+  await worker.close();
+});
+
+t.test('a worker goes on when all keys of its queue are deleted', async (t) => {
+  const queue = kv.queue('purged');
+  const worker = queue.work(() => 'done');
+  await until('the worker', () => workersOf('purged'));
+  await kv.delete({ prefix: 'kvd/queue/purged/' });
+  await queue.add(1, { id: 'a' });
+  t.equal(await queue.result('a', { timeoutMs: 20_000 }), 'done');
+  await worker.close();
+});
+
+t.test('no more handlers run than the concurrency, though they go on after finish()', async (t) => {
+  const queue = kv.queue('narrow');
+  let [running, most] = [0, 0];
+  const worker = queue.work(async (job) => {
+    most = Math.max(most, (running += 1));
+    await job.finish();
+    await kv.put('other', '');
+    running -= 1;
+  });
+  await Promise.all(['a', 'b', 'c'].map((id) => queue.add(1, { id })));
+  await queue.result('c');
+  await worker.close();
+  t.equal(most, 1);
+});
+
+t.test('a job that is cancelled hears it, though another one has its id at once', async (t) => {
+  const queue = kv.queue<number>('twins');
+  const begun: Job<number>[] = [];
+  const worker = queue.work((job) => (begun.push(job) === 1 ? new Promise(() => undefined) : job.data));
+  await queue.add(1, { id: 'a' });
+  await until('the job', () => begun.length);
+  await Promise.all([
+    kv.delete('kvd/queue/twins/job/a'),
+    kv
+      .txn()
+      .then(op.enqueue('twins', 2, { id: 'a' }))
+      .commit(),
+  ]);
+  t.equal(await queue.result('a'), 2);
+  t.match(begun[0]?.signal.reason, { code: 'KVD_LOCK_LOST' });
+  await t.rejects(begun[0]?.step('late', () => t.fail('no step begins any more')) as Promise<unknown>);
+  await worker.close();
+});
+
+t.test('a step gives the same to each attempt, and a result that is no JSON is told', async (t) => {
+  const queue = kv.queue('steps');
+  const seen: unknown[] = [];
+  const worker = queue.work(async (job) => {
+    await job.step('date', () => Promise.reject(new Error('not now'))).catch(() => undefined);
+    if (seen.push(await job.step('date', () => new Date(0))) === 1) throw new Error('again');
+    return new Map();
+  });
+  const warned = once(process, 'warning');
+  await queue.add(1, { id: 'a', backoffMs: 0, attemptTimeoutMs: 300 * 86_400_000 });
+  t.match(await warned, [{ message: /its result is not kept.*Map/ }]);
+  t.strictSame(seen, ['1970-01-01T00:00:00.000Z', '1970-01-01T00:00:00.000Z']);
+  await worker.close();
+});
+
+t.test('workers over HTTP', async (t) => {
+  const queue = kv.queue('http');
+  const late = post('http/take?wait_ms=60000&ttl_ms=3000');
+  await until('the worker', () => workersOf('http'));
+  // What is tested: the wait is longer than the time to live.
+  await sleep(4_000);
+  for (const id of ['a', 'b']) await queue.add(1, { id });
+  const { id, claim } = await late;
+  t.equal(id, 'a');
+  t.equal((await post('http/a/b', { method: 'DELETE' })).status, 404, 'an id has no slash in a path');
+  t.equal((await post('http/a', { method: 'DELETE' })).status, 200);
+  t.equal((await post(`http/a/finish?claim=${claim}`)).status, 409);
+  t.match(await queue.get('b'), { state: 'waiting', attempt: 0 }, 'who lost his job gets no other one');
+  await queue.cancel('b');
+
+  const gone = new AbortController();
+  const left = post('left/take?wait_ms=60000', { signal: gone.signal }).catch(() => undefined);
+  await until('the worker', () => workersOf('left'));
+  gone.abort();
+  await left;
+  await until('the end of the worker', async () => (await workersOf('left')) === 0);
+
+  await queue.add(1, { id: 'slow', attempts: 1, attemptTimeoutMs: 200 });
+  const slow = await post('http/take');
+  await until(
+    'its time',
+    async () => (await post(`http/slow/keep-alive?claim=${slow.claim}`)).status === 409,
+  );
+  t.match(await queue.get('slow'), { state: 'failed', error: /longer than 200 ms/ });
+  t.match(await post('http/retry'), { retried: 1 });
+});
