@@ -1,6 +1,6 @@
 /** The console in a real browser, as a learner and an operator use it. */
 import path from 'node:path';
-import { connect } from '@kvd/client';
+import { connect, type Job, JsonText } from '@kvd/client';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
@@ -193,20 +193,49 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await page.close();
   });
 
-  await t.test('a failed job is seen, and tried again', async (t) => {
+  await t.test('the jobs of a queue are seen, retried, dropped and cancelled', async (t) => {
     const kv = await connect({ endpoints });
     const queue = kv.queue('mails');
     await kv.journal('orders').append('one');
     await kv.group('workers').join({ value: 'ann' });
-    await queue.add({}, { id: 'welcome', attempts: 1 });
-    const worker = queue.work(() => Promise.reject(new Error('no such address')));
+    const add = (id: string) => queue.add(new JsonText('{"user":\n12345678901234567891}'), { id, attempts: 1 });
+    await Promise.all(['welcome', 'a/b <i>', ...Array.from({ length: 58 }, (_, i) => `mail-${i}`)].map(add));
+    await queue.schedule('digest', { cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }, { to: 'all' });
+    const fail = async (job: Job): Promise<void> => {
+      await job.setProgress(40);
+      throw new Error('no such address');
+    };
+    const worker = queue.work(fail, { concurrency: 20, onFailed: () => undefined });
     const page = await openConsole(browser, port, '#/coordination');
-    const jobs = page.getByRole('region', { name: 'Queues' });
-    await jobs.getByText('no such address').waitFor();
+    page.on('dialog', (dialog) => void dialog.accept());
+    const press = (name: string) => page.getByRole('button', { name, exact: true }).click();
+    const tab = (name: string) => page.getByRole('link', { name, exact: true });
+    const queues = page.getByRole('region', { name: 'Queues' });
+    await queues.getByText('0 waiting, 0 delayed, 0 running, 60 failed').waitFor();
     await worker.close();
-    await jobs.getByRole('button', { name: 'Try welcome again' }).click();
-    await jobs.getByText('1 waiting, 0 later, 0 running, 0 failed').waitFor();
-    t.match(await queue.status(), { waiting: 1, failed: 0 });
+    await queues.getByRole('link', { name: 'mails' }).click();
+    const jobs = page.getByRole('list', { name: 'Jobs' }).getByRole('listitem');
+    t.match(await jobs.first().innerText(), /welcome[^]*1 of 1 attempts[^]*12345678901234567891[^]*40[^]*no such address/);
+    t.match(await page.getByRole('list', { name: 'Schedules' }).innerText(), /0 7 \* \* 1-5 in Europe\/Berlin, next run .*\d/);
+    if (process.env['KVD_TEST_PICTURE']) await page.screenshot({ path: process.env['KVD_TEST_PICTURE'] });
+    await press('Show more of 60');
+    await jobs.nth(59).waitFor();
+    await press('Retry welcome');
+    await tab('waiting 1').waitFor();
+    await press('Drop a/b <i>');
+    await tab('failed 58').waitFor();
+    await press('Retry all');
+    await tab('waiting 59').click();
+    await press('Cancel mail-0');
+    await tab('waiting 58').waitFor();
+    await press('Pause');
+    await page.getByRole('heading', { name: 'Queue mails, paused' }).waitFor();
+    t.match([await queue.status(), await queue.settings()], [{ waiting: 58, failed: 0 }, { paused: true }]);
+    await press('Resume');
+    await press('End schedule digest');
+    await page.getByText('None at the moment.').waitFor();
+    t.match([(await queue.schedules()).length, await queue.settings()], [0, { paused: false }]);
+    await page.getByRole('link', { name: 'Coordination' }).click();
     await page.getByRole('region', { name: 'Journals' }).getByText('last entry: 1').waitFor();
     await page.getByRole('region', { name: 'Groups' }).getByText('1 member: ann').waitFor();
     await page.goto(

@@ -28,7 +28,7 @@ export function askAt(url: string): void {
 }
 
 export const STATUS = '/v1/status';
-const READS = /^\/v1\/(kv|folders|history|search|leases|journals|auth)\b/;
+const READS = /^\/v1\/(kv|folders|history|search|leases|journals|auth|queues|schedules)\b/;
 
 /** While there is no majority, reads are answered without one. */
 function pathOf(path: string, method: string): string {

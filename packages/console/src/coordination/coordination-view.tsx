@@ -1,13 +1,10 @@
 /** Locks, elections, leases, watchers, members and tokens, each with the command that changes it. */
-import { useSignal } from '@preact/signals';
-import { useEffect } from 'preact/hooks';
 import { bytesIn, shown } from '../api/bytes.js';
-import { isAborted, sentenceOf } from '../api/call.js';
 import { Command, Problem } from '../parts/basics.js';
 import { duration, moment, plural } from '../parts/format.js';
-import { whileSeen } from '../parts/visible.js';
-import { members, replicas, sleep } from '../state/cluster.js';
+import { members, replicas } from '../state/cluster.js';
 import { rangeText } from '../state/key-range.js';
+import { route } from '../state/route.js';
 import { rangesIn } from '../state/session.js';
 import {
   type Contest,
@@ -17,36 +14,24 @@ import {
   readCoordination,
   type Token,
 } from './coordination.js';
-import { Part } from './part.js';
-import { Groups, Journals, Queues } from './shared-view.js';
+import { Part, useFresh } from './part.js';
+import { Queues, QueueView } from './queue-view.js';
+import { Groups, Journals } from './shared-view.js';
 
-const REFRESH_MS = 2_000;
 const LEASES_SHOWN = 100;
 const HOLDERS_SHOWN = 5;
 
 export function CoordinationView() {
-  const now = useSignal<Coordination | null>(null);
-  const problem = useSignal('');
-  useEffect(() => {
-    const stop = new AbortController();
-    void whileSeen(stop.signal, async (signal) => {
-      while (!signal.aborted) {
-        try {
-          now.value = await readCoordination(signal);
-          problem.value = '';
-        } catch (error) {
-          if (!isAborted(error)) problem.value = sentenceOf(error);
-        }
-        await sleep(REFRESH_MS);
-      }
-    });
-    return () => stop.abort();
-  }, []);
-  const all = now.value;
+  const [queue, state] = ['queue', 'state'].map((name) => route.value.query.get(name));
+  return queue ? <QueueView key={`${queue}/${state}`} name={queue} state={state} /> : <Overview />;
+}
+
+function Overview() {
+  const { now: all, problem } = useFresh(readCoordination);
   return (
     <>
       <h1>Who works together</h1>
-      <Problem text={problem.value} />
+      <Problem text={problem} />
       {all === null ? (
         <p class="help">Asking the leader…</p>
       ) : (
@@ -104,8 +89,6 @@ function waiting(count: number): string {
 function Contests({ title, help, all, holder, holders = holder, command }: ContestsProps) {
   return (
     <Part title={title} help={help} command={command}>
-      {all.length === 0 ? <p>None at the moment.</p> : null}
-      <ul>
         {all.map(({ name, queue, inside, room }) => (
           <li key={name}>
             <b>{shown(name)}</b>
@@ -123,7 +106,6 @@ function Contests({ title, help, all, holder, holders = holder, command }: Conte
             <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />
           </li>
         ))}
-      </ul>
     </Part>
   );
 }
@@ -135,8 +117,6 @@ function Leases({ all }: { readonly all: readonly Lease[] }) {
       help="Keys that live only as long as a program says that it is alive. When it falls silent, they are deleted."
       command="kvctl lease grant 60"
     >
-      {all.length === 0 ? <p>None at the moment.</p> : null}
-      <ul>
         {all.slice(0, LEASES_SHOWN).map(({ lease, ttlMs, remainingMs }) => (
           <li key={lease}>
             <b>{lease}</b>
@@ -147,10 +127,7 @@ function Leases({ all }: { readonly all: readonly Lease[] }) {
             <Command text={`kvctl lease show ${lease}`} />
           </li>
         ))}
-      </ul>
-      {all.length > LEASES_SHOWN ? (
-        <p class="help">and {plural(all.length - LEASES_SHOWN, 'other')}</p>
-      ) : null}
+      {all.length > LEASES_SHOWN ? <li class="help">and {plural(all.length - LEASES_SHOWN, 'other')}</li> : null}
     </Part>
   );
 }
@@ -163,14 +140,12 @@ function Watchers() {
       help="Programs and pages that are told of changes as they happen."
       command="kvctl watch --prefix PREFIX"
     >
-      <ul>
         {all.map(({ id, last }) => (
           <li key={id}>
             <b>Replica {id}</b>
             <span>tells {plural(last.status?.watches ?? 0, 'watcher')}</span>
           </li>
         ))}
-      </ul>
     </Part>
   );
 }
@@ -189,7 +164,6 @@ function Members({
       help="The replicas of this cluster. A voter counts when changes are chosen; a learner only has the data."
       command="kvctl member plan remove ID"
     >
-      <ul>
         {(all.length === 0 ? known : all).map(({ id, role, leader, note }) => (
           <li key={id}>
             <b>Replica {id}</b>
@@ -208,7 +182,6 @@ function Members({
             <Command text={`kvctl member add ${id}`} />
           </li>
         ))}
-      </ul>
     </Part>
   );
 }
@@ -224,7 +197,6 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
       }
       command={isOn ? 'kvctl token create NAME --read PREFIX' : 'kvctl auth enable'}
     >
-      <ul>
         {all.map((token) => (
           <li key={token.name}>
             <b>{token.name}</b>
@@ -235,7 +207,6 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
             <Command text={`kvctl token revoke ${token.name}`} />
           </li>
         ))}
-      </ul>
     </Part>
   );
 }

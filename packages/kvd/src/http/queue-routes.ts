@@ -1,7 +1,9 @@
 /** Queues and their schedules over HTTP: adding jobs, looking at them, and looking after them. work-routes.ts does them. */
 import {
   type EnqueueOptions,
+  JOB_PAGE_MAX,
   jobJson,
+  type JobsRequest,
   type JobsPage,
   type JobState,
   KvdError,
@@ -97,7 +99,7 @@ async function listJobs(queue: QueueCall): Promise<void> {
   await sendJsonLines(queue.call.request, queue.call.response, headers, async function* lines() {
     let left = most;
     for (const of of state === undefined ? LISTED_STATES : [state])
-      for await (const jobs of pagesOf(queue, of, consistency)) {
+      for await (const jobs of pagesOf(queue, of, { consistency, limit: Math.min(most, JOB_PAGE_MAX) })) {
         yield jobs.slice(0, left).map((job) => jobJson(job));
         left -= jobs.length;
         if (left <= 0) return;
@@ -108,10 +110,10 @@ async function listJobs(queue: QueueCall): Promise<void> {
 async function* pagesOf(
   queue: QueueCall,
   of: JobState,
-  consistency: ReturnType<Query['consistency']>,
+  how: Partial<JobsRequest> = {},
 ): AsyncGenerator<readonly StoredJob[]> {
   for (let name: string | null = ''; name !== null; ) {
-    const page: JobsPage = await queue.ask({ of, name, consistency });
+    const page: JobsPage = await queue.ask({ of, name, ...how });
     yield page.jobs;
     name = page.next;
   }
@@ -148,7 +150,7 @@ function retry(queue: QueueCall): Promise<Answer> {
 async function retryAll(queue: QueueCall): Promise<Answer> {
   queue.query();
   let retried = 0;
-  for await (const jobs of pagesOf(queue, 'failed', 'linearizable')) {
+  for await (const jobs of pagesOf(queue, 'failed')) {
     const answers = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
     retried += answers.filter(Boolean).length;
   }

@@ -20,7 +20,7 @@ export function dataIn(record: Uint8Array): JsonText {
   return fieldsIn<{ data: JsonText }>('data', record).data ?? new JsonText('null');
 }
 
-/** @param more further fields */
+/** In one line. @param more further fields */
 export function jobJson(job: StoredJob, more: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
   const { data, attempts, addedMs } = fieldsIn<JobRecord>('data', job.record);
@@ -38,5 +38,6 @@ export function jobJson(job: StoredJob, more: object = {}): string {
     startMs: startMs || undefined,
     endMs: endMs || undefined,
   };
-  return writeJson({ ...fields, ...more }, 'job');
+  // In JSON, line ends are only between values.
+  return writeJson({ ...fields, ...more }, 'job').replace(/[\r\n]+/g, ' ');
 }

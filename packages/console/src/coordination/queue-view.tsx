@@ -1,0 +1,208 @@
+/** Queues: a line for each, and the page of one with its jobs by state and its schedules. */
+import { useSignal } from '@preact/signals';
+import { type Bytes, bytesOf, encoded, shown } from '../api/bytes.js';
+import { call, callJson, sentenceOf } from '../api/call.js';
+import { Command, Empty, Problem } from '../parts/basics.js';
+import { shellWord } from '../parts/command-text.js';
+import { count, duration, moment } from '../parts/format.js';
+import { hrefOf } from '../state/route.js';
+import { Part, useFresh } from './part.js';
+
+/** The states of jobs, with the folder that has a key for each. */
+const FOLDERS = { waiting: 'ready', delayed: 'later', running: 'running', failed: 'failed', done: 'done' } as const;
+type State = keyof typeof FOLDERS;
+const STATES = Object.keys(FOLDERS) as readonly State[];
+const JOBS_SHOWN = 50;
+/** Characters of data and errors that are shown before they are unfolded. */
+const FOLDED_LENGTH = 80;
+
+export interface QueueNote {
+  readonly name: Bytes;
+  readonly counts: Readonly<Record<string, number>>;
+  readonly isPaused: boolean;
+}
+
+interface Job {
+  readonly id: string;
+  readonly data?: unknown;
+  readonly attempt: number;
+  readonly attempts?: number;
+  readonly progress?: unknown;
+  readonly result?: unknown;
+  readonly error?: unknown;
+  readonly addedMs?: number;
+  readonly startMs?: number;
+  readonly endMs?: number;
+}
+
+interface Schedule {
+  readonly id: string;
+  readonly cron?: string;
+  readonly timeZone?: string;
+  readonly everyMs?: number;
+  readonly nextMs: number | null;
+  readonly data: unknown;
+}
+
+export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueNote> {
+  const keysBelow = async (folder: string): Promise<number> => {
+    const path = `/v1/kv?prefix=kvd/queue/${encoded(name)}/${folder}&count_only`;
+    return (await callJson<{ readonly count: number }>(path, { signal })).count;
+  };
+  const counts = STATES.map(async (state) => [state, await keysBelow(`${FOLDERS[state]}/`)] as const);
+  return { name, counts: Object.fromEntries(await Promise.all(counts)), isPaused: (await keysBelow('paused')) > 0 };
+}
+
+/** Reads lines of JSON. Numbers that JavaScript would round stay as they are written, where the browser can do that. */
+async function exactLines<T>(path: string, signal: AbortSignal): Promise<T[]> {
+  const { rawJSON } = JSON as { readonly rawJSON?: (text: string) => unknown };
+  const keep = (_: string, value: unknown, { source = '' } = {}): unknown =>
+    rawJSON && typeof value === 'number' && String(value) !== source ? rawJSON(source) : value;
+  const lines = await (await call(path, { signal })).text();
+  return JSON.parse(`[${lines.replace(/\n(?=.)/g, ',')}]`, keep);
+}
+
+const hrefOfQueue = (queue: Bytes, state?: State): string => hrefOf('coordination', { queue, state });
+
+export function Queues({ all }: { readonly all: readonly QueueNote[] }) {
+  return (
+    <Part
+      title="Queues"
+      help="Jobs that programs do. Each is finished once, and tried again when it fails."
+      command="kvctl queue add NAME DATA"
+    >
+        {all.map(({ name, counts, isPaused }) => (
+          <li key={name}>
+            <a href={hrefOfQueue(name, counts['failed'] ? 'failed' : 'waiting')}>
+              <b>{shown(name)}</b>
+            </a>
+            <span>
+              {isPaused ? 'paused: ' : ''}
+              {STATES.map((state) => `${count(counts[state] ?? 0)} ${state}`).join(', ')}
+            </span>
+          </li>
+        ))}
+    </Part>
+  );
+}
+
+export function QueueView({ name, state: asked }: { readonly name: Bytes; readonly state: Bytes | undefined }) {
+  const state = STATES.find((each) => each === asked) ?? 'waiting';
+  const path = `/v1/queues/${encoded(name)}`;
+  const most = useSignal(JOBS_SHOWN);
+  const changes = useSignal(0);
+  const refusal = useSignal('');
+  const { now, problem } = useFresh(async (signal) => {
+    const [queue, jobs, [schedules = []]] = await Promise.all([
+      readQueue(name, signal),
+      exactLines<Job>(`${path}?state=${state}&limit=${most.value}`, signal),
+      exactLines<Schedule[]>(`/v1/schedules/${encoded(name)}`, signal),
+    ]);
+    return { ...queue, jobs, schedules };
+  }, [most.value, changes.value]);
+
+  /** A button that sends a request. What is deleted cannot come back, so that is asked first. */
+  const button = (text: string, label: string, method: 'POST' | 'DELETE', to: string) => {
+    const send = async (): Promise<void> => {
+      if (method === 'DELETE' && !confirm(`${label}?`)) return;
+      refusal.value = await call(to, { method }).then(() => '', sentenceOf);
+      changes.value += 1;
+    };
+    return (
+      <button type="button" aria-label={label} onClick={() => void send()}>
+        {text}
+      </button>
+    );
+  };
+  const remove = state === 'failed' || state === 'done' ? 'Drop' : 'Cancel';
+  const total = now?.counts[state] ?? 0;
+  return (
+    <div class="queue">
+      <h1>
+        Queue {shown(name)}
+        {now?.isPaused ? ', paused' : ''}
+      </h1>
+      <nav aria-label="Jobs by state">
+        {STATES.map((each) => (
+          <a key={each} href={hrefOfQueue(name, each)} aria-current={each === state ? 'page' : undefined}>
+            {each} <b>{now ? count(now.counts[each] ?? 0) : '…'}</b>
+          </a>
+        ))}
+        {state === 'failed' && total > 0 ? button('Retry all', 'Retry all', 'POST', `${path}/retry`) : null}
+        {now?.isPaused
+          ? button('Resume', 'Resume', 'POST', `${path}/resume`)
+          : button('Pause', 'Pause', 'POST', `${path}/pause`)}
+      </nav>
+      <Problem text={refusal.value || problem} />
+      {now?.jobs.length === 0 ? <Empty>No job is {state}.</Empty> : null}
+      <ul aria-label="Jobs">
+        {now?.jobs.map((job) => {
+          const to = `${path}/${encodeURIComponent(job.id)}`;
+          const id = shown(bytesOf(job.id));
+          return (
+            <li key={job.id}>
+              <b>{id}</b>
+              <small class="help">{courseOf(job, state)}</small>
+              {state === 'failed' ? button('Retry', `Retry ${id}`, 'POST', `${to}/retry`) : null}
+              {button(remove, `${remove} ${id}`, 'DELETE', to)}
+              <Field name="data" value={job.data} />
+              <Field name="progress" value={job.progress} />
+              <Field name="result" value={job.result} />
+              <Field name="error" value={job.error} />
+            </li>
+          );
+        })}
+      </ul>
+      {total > most.value ? (
+        <button type="button" onClick={() => (most.value += JOBS_SHOWN)}>
+          Show more of {count(total)}
+        </button>
+      ) : null}
+      <h2>Schedules</h2>
+      {now?.schedules.length === 0 ? <p class="help">None at the moment.</p> : null}
+      <ul aria-label="Schedules">
+        {now?.schedules.map(({ id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data }) => (
+          <li key={id}>
+            <b>{shown(bytesOf(id))}</b>
+            <small class="help">
+              {cron ? `${cron} in ${timeZone}` : `every ${duration(everyMs)}`}, next run{' '}
+              {nextMs ? moment(nextMs) : 'not planned'}
+            </small>
+            {button('End', `End schedule ${id}`, 'DELETE', `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`)}
+            <Field name="data" value={data} />
+          </li>
+        ))}
+      </ul>
+      <Command text={`kvctl queue list ${shellWord(shown(name))} --state ${state}`} />
+    </div>
+  );
+}
+
+/** `1 of 3 attempts, added 12:00:01, began 12:00:02` */
+function courseOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: State): string {
+  const times = { added: addedMs, [state === 'delayed' ? 'begins' : 'began']: startMs, ended: endMs };
+  const told = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${moment(ms)}` : ''));
+  return `${attempt} of ${attempts} attempts${told.join('')}`;
+}
+
+/** What is long is folded to its beginning. */
+function Field({ name, value }: { readonly name: string; readonly value: unknown }) {
+  if (value === undefined) return null;
+  const textOf = (indent: number): string => (typeof value === 'string' ? value : JSON.stringify(value, null, indent));
+  const start = textOf(0).split('\n', 1)[0]?.slice(0, FOLDED_LENGTH);
+  return (
+    <div class={`job-${name}`}>
+      <small class="help">{name}</small>
+      {start === textOf(0) ? (
+        <code>{start}</code>
+      ) : (
+        <details>
+          <summary>
+            <code>{start}…</code>
+          </summary>
+          <pre>{textOf(2)}</pre>
+        </details>
+      )}
+    </div>
+  );
+}
