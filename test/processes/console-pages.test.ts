@@ -28,6 +28,7 @@ const PLACES: readonly (readonly [place: string, text: string])[] = [
   ['data?at=shop/&show=find&find=green', '1 key found'],
   ['data?at=shop/&show=new', 'New key in'],
   ['coordination', 'nightly-backup'],
+  ['coordination?queue=mails', 'welcome-ann'],
   ['learn', 'Learn'],
 ];
 
@@ -49,6 +50,7 @@ t.test('every page is for everybody', { skip: NO_BROWSER }, async (t) => {
   await kv.put('shop/apple', '{"colour":"green","price":1}', { reason: 'inflation' });
   await kv.put('shop/fruit/pear', '1');
   await kv.lock.acquire('nightly-backup', { value: 'backup@host-2' });
+  await kv.queue('mails').add({ text: 'long '.repeat(50) }, { id: 'welcome-ann' });
   const page = await openConsole(browser, port, '#/cluster');
 
   await t.test('by axe-core, on three screens, light and dark', async (t) => {

@@ -198,7 +198,8 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     const queue = kv.queue('mails');
     await kv.journal('orders').append('one');
     await kv.group('workers').join({ value: 'ann' });
-    const add = (id: string) => queue.add(new JsonText('{"user":\n12345678901234567891}'), { id, attempts: 1 });
+    const add = (id: string) =>
+      queue.add(new JsonText('{"user":\n12345678901234567891}'), { id, attempts: 1 });
     await Promise.all(['welcome', 'a/b <i>', ...Array.from({ length: 58 }, (_, i) => `mail-${i}`)].map(add));
     await queue.schedule('digest', { cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }, { to: 'all' });
     const fail = async (job: Job): Promise<void> => {
@@ -215,8 +216,14 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await worker.close();
     await queues.getByRole('link', { name: 'mails' }).click();
     const jobs = page.getByRole('list', { name: 'Jobs' }).getByRole('listitem');
-    t.match(await jobs.first().innerText(), /welcome[^]*1 of 1 attempts[^]*12345678901234567891[^]*40[^]*no such address/);
-    t.match(await page.getByRole('list', { name: 'Schedules' }).innerText(), /0 7 \* \* 1-5 in Europe\/Berlin, next run .*\d/);
+    t.match(
+      await jobs.first().innerText(),
+      /welcome[^]*1 of 1 attempts[^]*12345678901234567891[^]*40[^]*no such address/,
+    );
+    t.match(
+      await page.getByRole('list', { name: 'Schedules' }).innerText(),
+      /0 7 \* \* 1-5 in Europe\/Berlin, next run .*\d/,
+    );
     if (process.env['KVD_TEST_PICTURE']) await page.screenshot({ path: process.env['KVD_TEST_PICTURE'] });
     await press('Show more of 60');
     await jobs.nth(59).waitFor();

@@ -31,7 +31,7 @@ const examples = path.join(root, 'packages', 'client', 'examples');
 t.test('every example of @kvd/client prints what it should, also the second time', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
-  const elsewhere = ['shop.mjs'];
+  const elsewhere = ['shop.mjs', 'every-minute.mjs', 'order-steps.mjs', 'worker.py'];
   t.same(
     readdirSync(examples).sort(),
     [...Object.keys(expected), ...elsewhere].sort(),

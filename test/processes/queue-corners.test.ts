@@ -1,9 +1,12 @@
 /** What the manual promises of jobs where things are not usual, at a follower. */
+import { spawn, spawnSync } from 'node:child_process';
+import path from 'node:path';
+import { createInterface } from 'node:readline';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Job, op } from '@kvd/client';
 import t from 'tap';
-import { startCluster } from '../support/cluster.js';
+import { root, runProgram, startCluster } from '../support/cluster.js';
 
 t.setTimeout(200_000);
 
@@ -24,8 +27,8 @@ await until('the level', () =>
     ),
 );
 
-async function post(path: string, options: RequestInit = {}) {
-  const answer = await fetch(`http://${follower}/v1/queues/${path}`, { method: 'POST', ...options });
+async function post(rest: string, options: RequestInit = {}) {
+  const answer = await fetch(`http://${follower}/v1/queues/${rest}`, { method: 'POST', ...options });
   const json = JSON.parse((await answer.text()) || '{}') as { readonly id?: string; readonly claim?: string };
   return { status: answer.status, ...json };
 }
@@ -190,4 +193,50 @@ t.test('workers over HTTP', async (t) => {
   );
   t.match(await queue.get('slow'), { state: 'failed', error: /longer than 200 ms/ });
   t.match(await post('http/retry'), { retried: 1 });
+});
+
+t.test('the examples of the manual', async (t) => {
+  const example = (name: string): string => path.join(root, 'packages/client/examples', name);
+  const endpoints = cluster.endpoints.join();
+  const start = (program: string, name: string, ...args: readonly string[]) => {
+    const child = spawn(program, [example(name), endpoints, ...args], {
+      stdio: ['ignore', 'pipe', 'inherit'],
+    });
+    t.teardown(() => child.kill('SIGKILL'));
+    return child;
+  };
+
+  await t.test('a job for each time, on one of three machines', async (t) => {
+    const times: string[] = [];
+    const machines = [1, 2, 3].map(() => start(process.execPath, 'every-minute.mjs', '* * * * * *'));
+    for (const { stdout } of machines)
+      createInterface({ input: stdout }).on('line', (line) => times.push(line.split(' ')[0] ?? ''));
+    await until('three times', async () => times.length >= 3 && (await workersOf('chores')) === 3);
+    t.equal(new Set(times).size, times.length, times.join(' '));
+    for (const machine of machines) machine.kill('SIGKILL');
+    await kv.queue('chores').unschedule('tidy-up');
+  });
+
+  await t.test('an order that is killed in each of its five steps', async (t) => {
+    const { code, stdout } = await runProgram(example('order-steps.mjs'), [endpoints]);
+    t.equal(code, 0);
+    t.match(
+      stdout,
+      /^(a worker was killed in \w+\n){5}reserve done, charge done, pack done, ship done, mail done\n$/,
+    );
+    // Each was called by the worker that died in it, and by the next one. A busy machine may lose a lease, too.
+    let calls = 0;
+    for await (const { version } of kv.scan({ prefix: 'services/' })) calls += version;
+    t.ok(calls >= 10 && calls < 15, `${calls} calls; 20 without steps`);
+  });
+
+  const skip = spawnSync('python3', ['--version']).status !== 0 && 'there is no python3';
+  await t.test('a worker in Python', { skip }, async (t) => {
+    start('python3', 'worker.py');
+    const queue = kv.queue('words');
+    await queue.add({ text: 'count these words' }, { id: 'a/1' });
+    await queue.add({}, { id: 'b', attempts: 1 });
+    t.same(await queue.result('a/1'), { words: 3 });
+    await t.rejects(queue.result('b'), { code: 'KVD_JOB_FAILED', message: /KeyError/ });
+  });
 });

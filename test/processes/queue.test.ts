@@ -293,7 +293,7 @@ t.test('kvctl queue', async (t) => {
     /^s\t0 7 \* \* \* \(Asia\/Tokyo\)\t\S+T22:00:00.000Z\t.*\nt\t900s\t/,
   );
   t.match(await kvctl('unschedule', 'more', 't'), { code: 0 });
-  t.match(await kvctl('schedule', 'more', 's', 'at seven', '1'), { code: 2 });
+  t.match(await kvctl('schedule', 'more', 's', 'at seven', '1'), { code: 4 });
   t.match(await queue.schedules(), [daily], 'a wrong line replaces nothing');
 });
 

@@ -16,6 +16,8 @@ const PRINTS: Readonly<Record<string, RegExp>> = {
   'README.md': /^\d+ true\n(trial\/\S+ \d+\n){3}$/,
   'BUILDING.md': /^blue \d+\nconfig\/colour green\n[^]*true 10\.0\.0\.1\n1\n7 3\n$/,
   'CLIENT.md': /^1\nput config\/colour blue \d+ /,
+  'JOBS.md':
+    /^sent to ann\n.*added: false }\nreceipt of attempt 1 50\n(?=[^]*stuck the attempt took)(?=[^]*KVD_JOB_FAILED)[^]*morning \S+T0[56]:00:00.000Z\ncode\nnews\nwaiting .*\ntrue\n$/,
   'LEVEL.md': /^a \{ n: 1 \}\nb \{ n: 2 \}\n$/,
   'LOCKS.md': /^10\.0\.0\.1:81 \d+\n$/,
 };

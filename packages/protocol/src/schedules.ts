@@ -56,5 +56,8 @@ export function scheduledJobId(schedule: string, atMs: number): string {
 /** The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. */
 export function scheduleJson(id: string, record: string, data = 'null'): string {
   const { cron, timeZone, everyMs, nextMs = null } = new JsonText(record).parse() as Record<string, unknown>;
-  return writeJson({ id, cron, timeZone, everyMs, nextMs, data: new JsonText(data) }, id).replace(/[\r\n]+/g, ' ');
+  return writeJson({ id, cron, timeZone, everyMs, nextMs, data: new JsonText(data) }, id).replace(
+    /[\r\n]+/g,
+    ' ',
+  );
 }

@@ -89,23 +89,23 @@ function waiting(count: number): string {
 function Contests({ title, help, all, holder, holders = holder, command }: ContestsProps) {
   return (
     <Part title={title} help={help} command={command}>
-        {all.map(({ name, queue, inside, room }) => (
-          <li key={name}>
-            <b>{shown(name)}</b>
-            <span>
-              {room > 1 && Number.isFinite(room) ? `${inside} of ${room}: ` : ''}
-              {queue
-                .slice(0, Math.min(inside, HOLDERS_SHOWN))
-                .map(({ value }) => shown(value) || 'somebody')
-                .join(', ')}
-              {inside > HOLDERS_SHOWN ? ` and ${plural(inside - HOLDERS_SHOWN, 'other')}` : ''}{' '}
-              {inside > 1 ? holders : holder}
-              {queue.length === inside ? '' : `, ${waiting(queue.length - inside)}`}
-            </span>
-            <small class="help">To take it from {shown(queue[0]?.value ?? '') || 'the holder'}:</small>
-            <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />
-          </li>
-        ))}
+      {all.map(({ name, queue, inside, room }) => (
+        <li key={name}>
+          <b>{shown(name)}</b>
+          <span>
+            {room > 1 && Number.isFinite(room) ? `${inside} of ${room}: ` : ''}
+            {queue
+              .slice(0, Math.min(inside, HOLDERS_SHOWN))
+              .map(({ value }) => shown(value) || 'somebody')
+              .join(', ')}
+            {inside > HOLDERS_SHOWN ? ` and ${plural(inside - HOLDERS_SHOWN, 'other')}` : ''}{' '}
+            {inside > 1 ? holders : holder}
+            {queue.length === inside ? '' : `, ${waiting(queue.length - inside)}`}
+          </span>
+          <small class="help">To take it from {shown(queue[0]?.value ?? '') || 'the holder'}:</small>
+          <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />
+        </li>
+      ))}
     </Part>
   );
 }
@@ -117,17 +117,19 @@ function Leases({ all }: { readonly all: readonly Lease[] }) {
       help="Keys that live only as long as a program says that it is alive. When it falls silent, they are deleted."
       command="kvctl lease grant 60"
     >
-        {all.slice(0, LEASES_SHOWN).map(({ lease, ttlMs, remainingMs }) => (
-          <li key={lease}>
-            <b>{lease}</b>
-            <span>
-              <meter min={0} max={ttlMs} value={remainingMs} title="Time left" /> {duration(remainingMs)} of{' '}
-              {duration(ttlMs)} left
-            </span>
-            <Command text={`kvctl lease show ${lease}`} />
-          </li>
-        ))}
-      {all.length > LEASES_SHOWN ? <li class="help">and {plural(all.length - LEASES_SHOWN, 'other')}</li> : null}
+      {all.slice(0, LEASES_SHOWN).map(({ lease, ttlMs, remainingMs }) => (
+        <li key={lease}>
+          <b>{lease}</b>
+          <span>
+            <meter min={0} max={ttlMs} value={remainingMs} title="Time left" /> {duration(remainingMs)} of{' '}
+            {duration(ttlMs)} left
+          </span>
+          <Command text={`kvctl lease show ${lease}`} />
+        </li>
+      ))}
+      {all.length > LEASES_SHOWN ? (
+        <li class="help">and {plural(all.length - LEASES_SHOWN, 'other')}</li>
+      ) : null}
     </Part>
   );
 }
@@ -140,12 +142,12 @@ function Watchers() {
       help="Programs and pages that are told of changes as they happen."
       command="kvctl watch --prefix PREFIX"
     >
-        {all.map(({ id, last }) => (
-          <li key={id}>
-            <b>Replica {id}</b>
-            <span>tells {plural(last.status?.watches ?? 0, 'watcher')}</span>
-          </li>
-        ))}
+      {all.map(({ id, last }) => (
+        <li key={id}>
+          <b>Replica {id}</b>
+          <span>tells {plural(last.status?.watches ?? 0, 'watcher')}</span>
+        </li>
+      ))}
     </Part>
   );
 }
@@ -164,24 +166,24 @@ function Members({
       help="The replicas of this cluster. A voter counts when changes are chosen; a learner only has the data."
       command="kvctl member plan remove ID"
     >
-        {(all.length === 0 ? known : all).map(({ id, role, leader, note }) => (
-          <li key={id}>
-            <b>Replica {id}</b>
-            <span>
-              {role}
-              {leader ? ', leads' : ''}
-              {note === '' ? '' : `: ${note}`}
-            </span>
-            {leader ? <Command text="kvctl member move-leader" /> : null}
-          </li>
-        ))}
-        {waiting.map(({ id, address }) => (
-          <li key={id}>
-            <b>Replica {id}</b>
-            <span>at {address} waits to join</span>
-            <Command text={`kvctl member add ${id}`} />
-          </li>
-        ))}
+      {(all.length === 0 ? known : all).map(({ id, role, leader, note }) => (
+        <li key={id}>
+          <b>Replica {id}</b>
+          <span>
+            {role}
+            {leader ? ', leads' : ''}
+            {note === '' ? '' : `: ${note}`}
+          </span>
+          {leader ? <Command text="kvctl member move-leader" /> : null}
+        </li>
+      ))}
+      {waiting.map(({ id, address }) => (
+        <li key={id}>
+          <b>Replica {id}</b>
+          <span>at {address} waits to join</span>
+          <Command text={`kvctl member add ${id}`} />
+        </li>
+      ))}
     </Part>
   );
 }
@@ -197,16 +199,16 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
       }
       command={isOn ? 'kvctl token create NAME --read PREFIX' : 'kvctl auth enable'}
     >
-        {all.map((token) => (
-          <li key={token.name}>
-            <b>{token.name}</b>
-            <span>
-              {rightsOf(token)}
-              {token.ends === undefined ? '' : `, until ${moment(Date.parse(token.ends))}`}
-            </span>
-            <Command text={`kvctl token revoke ${token.name}`} />
-          </li>
-        ))}
+      {all.map((token) => (
+        <li key={token.name}>
+          <b>{token.name}</b>
+          <span>
+            {rightsOf(token)}
+            {token.ends === undefined ? '' : `, until ${moment(Date.parse(token.ends))}`}
+          </span>
+          <Command text={`kvctl token revoke ${token.name}`} />
+        </li>
+      ))}
     </Part>
   );
 }

@@ -9,7 +9,13 @@ import { hrefOf } from '../state/route.js';
 import { Part, useFresh } from './part.js';
 
 /** The states of jobs, with the folder that has a key for each. */
-const FOLDERS = { waiting: 'ready', delayed: 'later', running: 'running', failed: 'failed', done: 'done' } as const;
+const FOLDERS = {
+  waiting: 'ready',
+  delayed: 'later',
+  running: 'running',
+  failed: 'failed',
+  done: 'done',
+} as const;
 type State = keyof typeof FOLDERS;
 const STATES = Object.keys(FOLDERS) as readonly State[];
 const JOBS_SHOWN = 50;
@@ -50,7 +56,11 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
     return (await callJson<{ readonly count: number }>(path, { signal })).count;
   };
   const counts = STATES.map(async (state) => [state, await keysBelow(`${FOLDERS[state]}/`)] as const);
-  return { name, counts: Object.fromEntries(await Promise.all(counts)), isPaused: (await keysBelow('paused')) > 0 };
+  return {
+    name,
+    counts: Object.fromEntries(await Promise.all(counts)),
+    isPaused: (await keysBelow('paused')) > 0,
+  };
 }
 
 /** Reads lines of JSON. Numbers that JavaScript would round stay as they are written, where the browser can do that. */
@@ -71,35 +81,44 @@ export function Queues({ all }: { readonly all: readonly QueueNote[] }) {
       help="Jobs that programs do. Each is finished once, and tried again when it fails."
       command="kvctl queue add NAME DATA"
     >
-        {all.map(({ name, counts, isPaused }) => (
-          <li key={name}>
-            <a href={hrefOfQueue(name, counts['failed'] ? 'failed' : 'waiting')}>
-              <b>{shown(name)}</b>
-            </a>
-            <span>
-              {isPaused ? 'paused: ' : ''}
-              {STATES.map((state) => `${count(counts[state] ?? 0)} ${state}`).join(', ')}
-            </span>
-          </li>
-        ))}
+      {all.map(({ name, counts, isPaused }) => (
+        <li key={name}>
+          <a href={hrefOfQueue(name, counts['failed'] ? 'failed' : 'waiting')}>
+            <b>{shown(name)}</b>
+          </a>
+          <span>
+            {isPaused ? 'paused: ' : ''}
+            {STATES.map((state) => `${count(counts[state] ?? 0)} ${state}`).join(', ')}
+          </span>
+        </li>
+      ))}
     </Part>
   );
 }
 
-export function QueueView({ name, state: asked }: { readonly name: Bytes; readonly state: Bytes | undefined }) {
+export function QueueView({
+  name,
+  state: asked,
+}: {
+  readonly name: Bytes;
+  readonly state: Bytes | undefined;
+}) {
   const state = STATES.find((each) => each === asked) ?? 'waiting';
   const path = `/v1/queues/${encoded(name)}`;
   const most = useSignal(JOBS_SHOWN);
   const changes = useSignal(0);
   const refusal = useSignal('');
-  const { now, problem } = useFresh(async (signal) => {
-    const [queue, jobs, [schedules = []]] = await Promise.all([
-      readQueue(name, signal),
-      exactLines<Job>(`${path}?state=${state}&limit=${most.value}`, signal),
-      exactLines<Schedule[]>(`/v1/schedules/${encoded(name)}`, signal),
-    ]);
-    return { ...queue, jobs, schedules };
-  }, [most.value, changes.value]);
+  const { now, problem } = useFresh(
+    async (signal) => {
+      const [queue, jobs, [schedules = []]] = await Promise.all([
+        readQueue(name, signal),
+        exactLines<Job>(`${path}?state=${state}&limit=${most.value}`, signal),
+        exactLines<Schedule[]>(`/v1/schedules/${encoded(name)}`, signal),
+      ]);
+      return { ...queue, jobs, schedules };
+    },
+    [most.value, changes.value],
+  );
 
   /** A button that sends a request. What is deleted cannot come back, so that is asked first. */
   const button = (text: string, label: string, method: 'POST' | 'DELETE', to: string) => {
@@ -168,7 +187,12 @@ export function QueueView({ name, state: asked }: { readonly name: Bytes; readon
               {cron ? `${cron} in ${timeZone}` : `every ${duration(everyMs)}`}, next run{' '}
               {nextMs ? moment(nextMs) : 'not planned'}
             </small>
-            {button('End', `End schedule ${id}`, 'DELETE', `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`)}
+            {button(
+              'End',
+              `End schedule ${id}`,
+              'DELETE',
+              `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`,
+            )}
             <Field name="data" value={data} />
           </li>
         ))}
@@ -188,7 +212,8 @@ function courseOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: St
 /** What is long is folded to its beginning. */
 function Field({ name, value }: { readonly name: string; readonly value: unknown }) {
   if (value === undefined) return null;
-  const textOf = (indent: number): string => (typeof value === 'string' ? value : JSON.stringify(value, null, indent));
+  const textOf = (indent: number): string =>
+    typeof value === 'string' ? value : JSON.stringify(value, null, indent);
   const start = textOf(0).split('\n', 1)[0]?.slice(0, FOLDED_LENGTH);
   return (
     <div class={`job-${name}`}>

@@ -11,12 +11,12 @@ export function Journals({ all }: { readonly all: readonly JournalNote[] }) {
       help="Ordered logs. Programs append entries, and read them all in the same order."
       command="kvctl journal append NAME VALUE"
     >
-        {all.map(({ name, last }) => (
-          <li key={name}>
-            <b>{name}</b>
-            <span>last entry: {count(last)}</span>
-          </li>
-        ))}
+      {all.map(({ name, last }) => (
+        <li key={name}>
+          <b>{name}</b>
+          <span>last entry: {count(last)}</span>
+        </li>
+      ))}
     </Part>
   );
 }
@@ -28,15 +28,14 @@ export function Groups({ all }: { readonly all: readonly GroupNote[] }) {
       help="Programs that say that they are there. Who falls silent has left."
       command="kvctl scan kvd/group/"
     >
-        {all.map(({ name, members }) => (
-          <li key={name}>
-            <b>{shown(name)}</b>
-            <span>
-              {plural(members.length, 'member')}:{' '}
-              {members.map((value) => shown(value) || 'no name').join(', ')}
-            </span>
-          </li>
-        ))}
+      {all.map(({ name, members }) => (
+        <li key={name}>
+          <b>{shown(name)}</b>
+          <span>
+            {plural(members.length, 'member')}: {members.map((value) => shown(value) || 'no name').join(', ')}
+          </span>
+        </li>
+      ))}
     </Part>
   );
 }

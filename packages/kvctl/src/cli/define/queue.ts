@@ -37,7 +37,9 @@ const terms = {
   backoff: seconds(
     'wait this many seconds before the second attempt, and twice as long before each next [1]',
   ),
-  priority: read('a higher one goes first; it may be below 0 [0]', (given, option) => {
+  priority: read('a higher one goes first; it may be below 0 [0]', (typed, option) => {
+    // A word that begins with a dash comes shielded from the parser (operands.ts).
+    const given = typed.replace('\0', '');
     if (/^-?\d+$/.test(given) && Math.abs(Number(given)) <= JOB_PRIORITY_MAX) return Number(given);
     throw usage(
       `${option}: '${given}' is not a whole number from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`,

@@ -1,0 +1,11 @@
+// A job every minute, on one of three machines. Start this on each of them, and kill any:
+// node every-minute.mjs ENDPOINTS [CRON]
+import { hostname } from 'node:os';
+import { connect } from '@kvd/client';
+
+const [endpoints = '127.0.0.1:15000', cron = '* * * * *'] = process.argv.slice(2);
+const kv = await connect({ endpoints });
+const chores = kv.queue('chores');
+// All machines say the same. The cluster adds one job for each time.
+await chores.schedule('tidy-up', { cron }, { folder: 'uploads' });
+chores.work((job) => console.log(`${job.id}: ${hostname()} tidies up ${job.data.folder}`));
