@@ -123,15 +123,14 @@ function judgeOrder(kv: KvdClient, revision: number) {
   let begun: string[] = [];
   void (async () => {
     for await (const event of kv.watch({ prefix: `${QUEUE}r`, fromRevision: revision + 1 })) {
-      if (event.type !== 'put' && event.type !== 'delete') continue;
-      if (event.revision !== revision) {
+      if (event.modRevision !== revision) {
         const first = Math.max(...[...waiting].map(([priority, { size }]) => (size > 0 ? priority : -9)));
         verdict.overtaken.push(...begun.filter((id) => priorityOf(id) < first));
-        [revision, begun] = [event.revision, []];
+        [revision, begun] = [event.modRevision, []];
       }
-      const [, id] = event.key.split('/running/');
-      if (event.type === 'delete') for (const places of waiting.values()) places.delete(event.key);
-      else if (id === undefined) waiting.get(priorityOf(event.text()))?.add(event.key);
+      const [, id] = event.keyText().split('/running/');
+      if (event.type === 'delete') for (const places of waiting.values()) places.delete(event.keyText());
+      else if (id === undefined) waiting.get(priorityOf(event.text()))?.add(event.keyText());
       else {
         begun.push(id);
         if (id.startsWith('job')) verdict.given += 1;

@@ -100,7 +100,7 @@ export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export { ID, ID_OR_NONE, packed } from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { dataIn, jobJson } from './json/job-json.js';
+export { dataIn, jobJson, noteIn } from './json/job-json.js';
 export * from './json/json.js';
 export { JsonObject, parseBase64, readArray, refuseAt } from './json/json-object.js';
 export { JsonError, type JsonMember, type JsonNode, JsonReader, parseJson } from './json/json-reader.js';

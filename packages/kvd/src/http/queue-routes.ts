@@ -24,7 +24,7 @@ import { type Query, timeoutOf } from './query.js';
 import { QueueCall, textAnswer } from './queue-call.js';
 import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
 import { firstPage, followPages } from './scan-routes.js';
-import { fail, finish, keepAlive, progress, take } from './work-routes.js';
+import { fail, finish, keepAlive, progress, step, take } from './work-routes.js';
 
 /** Parameters of jobs and schedules, with the options that they stand for. */
 const TERMS = {
@@ -53,6 +53,7 @@ const QUEUES: Readonly<Record<string, Handler>> = {
   'POST /ID/finish': finish,
   'POST /ID/fail': fail,
   'POST /ID/progress': progress,
+  'POST /ID/step': step,
   'POST /ID/keep-alive': keepAlive,
 };
 const SCHEDULES: Readonly<Record<string, Handler>> = {

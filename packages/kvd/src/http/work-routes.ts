@@ -7,9 +7,12 @@
  */
 import {
   afterFailure,
+  type Compare,
   jobJson,
   type JobRecord,
+  JsonText,
   KvdError,
+  noteIn,
   LAST_WORKER_GONE,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
@@ -42,7 +45,7 @@ export async function take(queue: QueueCall): Promise<Answer> {
       break;
     }
     if (job.attempt <= recordOf(job).attempts)
-      return textAnswer(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs }));
+      return textAnswer(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps: noteIn(job, 'steps') }));
     await leave(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
   }
   await queue.change({ type: 'lease-revoke', lease });
@@ -98,8 +101,8 @@ interface Held {
 }
 
 /** The job of a request with a claim. An attempt whose time is over fails here. @throws KvdError KVD_LOCK_LOST */
-async function heldJob(queue: QueueCall): Promise<Held> {
-  const given = queue.query('claim').bytes('claim')?.toString() ?? '';
+async function heldJob(queue: QueueCall, query = queue.query('claim')): Promise<Held> {
+  const given = query.bytes('claim')?.toString() ?? '';
   const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(given) ?? [];
   if (lease === undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'claim must be given, as take has answered it: ?claim=12.34');
@@ -150,11 +153,35 @@ export async function keepAlive(queue: QueueCall): Promise<Answer> {
 
 /** POST …/ID/progress?claim=C: what `get` shows of a job that runs. */
 export async function progress(queue: QueueCall): Promise<Answer> {
-  const { keys, id } = queue;
   const value = (await queue.body()) ?? null;
   const { job } = await heldJob(queue);
-  const notes = { ...(JSON.parse(Buffer.from(job.notes).toString() || '{}') as object), progress: value };
-  const note = op.put(keys.of('notes', id), writeJson(notes, 'progress'));
-  if (!(await queue.commit(keys.whileHeld(id, job.claim, note)))) throw lost(queue);
-  return jsonAnswer(200, { id });
+  return note(queue, job, { progress: value, steps: noteIn(job, 'steps') });
+}
+
+/** POST …/ID/step?claim=C&name=N with its result. The first result of a step stays; later attempts get it with the job. */
+export async function step(queue: QueueCall): Promise<Answer> {
+  const query = queue.query('claim', 'name');
+  const name = query.bytes('name')?.toString();
+  if (name === undefined) throw new KvdError('KVD_BAD_REQUEST', 'a step has a name: &name=charge');
+  const added = writeJson({ [name]: (await queue.body()) ?? null }, 'step');
+  const { job } = await heldJob(queue, query);
+  const before = noteIn(job, 'steps');
+  if (Object.hasOwn(before?.parse() ?? {}, name)) return jsonAnswer(200, { id: job.id });
+  // Joined as text, so that no number is rounded.
+  const steps = new JsonText(before ? `${before.text.slice(0, -1)},${added.slice(1)}` : added);
+  return note(queue, job, { progress: noteIn(job, 'progress'), steps });
+}
+
+/** Replaces the notes of a job. Those that another request has changed since they were read are not overwritten. */
+async function note(queue: QueueCall, { id, claim, notes }: StoredJob, changed: object): Promise<Answer> {
+  const put = op.put(queue.keys.of('notes', id), writeJson(changed, 'notes'));
+  const { key } = put;
+  const change = queue.keys.whileHeld(id, claim, put);
+  const asRead: Compare =
+    notes.length === 0
+      ? { key, target: 'exists', exists: false }
+      : { key, target: 'value', comparison: '=', value: notes };
+  if (await queue.commit({ ...change, compares: [...change.compares, asRead] }))
+    return jsonAnswer(200, { id });
+  throw new KvdError('KVD_UNAVAILABLE', `job '${id}' has changed meanwhile; send it again`, 'not-done');
 }

@@ -20,6 +20,11 @@ export function dataIn(record: Uint8Array): JsonText {
   return fieldsIn<{ data: JsonText }>('data', record).data ?? new JsonText('null');
 }
 
+/** What the worker has noted, as it was sent. */
+export function noteIn({ notes }: StoredJob, name: 'progress' | 'steps'): JsonText | undefined {
+  return fieldsIn<Record<string, JsonText>>(name, notes)[name];
+}
+
 /** In one line. @param more further fields */
 export function jobJson(job: StoredJob, more: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
@@ -31,7 +36,7 @@ export function jobJson(job: StoredJob, more: object = {}): string {
     // A job whose last worker is gone is given once more, only to be noted as failed.
     attempt: Math.min(attempt, Number(attempts) || attempt),
     attempts,
-    progress: fieldsIn<{ progress: JsonText }>('progress', job.notes).progress,
+    progress: noteIn(job, 'progress'),
     result: kept(job.result),
     error: state === 'done' ? undefined : kept(job.error),
     addedMs,
