@@ -84,10 +84,10 @@ test('comments name sections that the documents have', async (t) => {
     // A reference may go over the end of a line.
     const text = readFileSync(file, 'utf8').replace(/\n\s*(?:\*|\/\/)\s*/g, ' ');
     for (const [, page = '', heading = ''] of text.matchAll(/\b([A-Z]{4,})(?:\.md)?, "([^"]+)"/g)) {
-      const document = documents.find((name) => path.basename(name) === `${page}.md`);
-      if (document === undefined) continue;
+      const pages = documents.filter((name) => path.basename(name) === `${page}.md`);
+      if (pages.length === 0) continue;
       named += 1;
-      const isNamed = sectionsOf(document).includes(anchorOf(heading));
+      const isNamed = pages.flatMap(sectionsOf).includes(anchorOf(heading));
       t.ok(isNamed, `${path.relative(root, file)}: ${page}, "${heading}"`);
     }
   }

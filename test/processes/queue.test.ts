@@ -493,8 +493,12 @@ t.test('programs without the client add jobs and do them over HTTP', async (t) =
   await ask('POST', '/queues/q/b/retry');
   const lost = await waiting;
   t.equal(lost.id, 'b', 'who waits gets it');
-  const again = await take('?wait_ms=20000').catch(() => undefined);
-  t.equal(again, undefined, 'its only attempt is over when its worker is gone');
+  await cluster.waitFor('its only attempt is over when its worker is gone', async () => {
+    t.equal((await ask('POST', '/queues/q/take?wait_ms=300')).status, 204);
+    return (
+      (await ask('GET', '/queues/q/b')).text.includes('the worker of the last attempt is gone') || undefined
+    );
+  });
   t.equal((await ask('POST', `/queues/q/b/finish?claim=${lost.claim}`)).status, 409);
 
   t.equal((await ask('PUT', '/schedules/q/s?cron=61+*+*+*+*')).status, 400);

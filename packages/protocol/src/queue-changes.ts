@@ -1,9 +1,10 @@
 /** The keys of a queue, and the transactions by which the client and HTTP look after it (JOBS.md). Pure. */
-import type { Compare, TxnParts } from './index.js';
+import type { Compare } from './commands/commands.js';
+import type { TxnParts } from './commands/txn-codec.js';
 import { KvdError } from './errors.js';
 import { writeJson } from './json/json-text.js';
 import type { EnqueueOptions } from './operations/enqueue.js';
-import type { JobTarget, MoveJobOptions } from './operations/move-job.js';
+import type { JobState, JobTarget, MoveJobOptions } from './operations/move-job.js';
 import { op, type TxnOperation } from './operations/operations.js';
 import { type JobRecord, type QueueLimit, queuePrefix } from './queues.js';
 import { checkTimetable, scheduledJobId, type Timetable } from './schedules.js';
@@ -15,6 +16,9 @@ export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>
 export interface Leaving extends MoveJobOptions {
   readonly to: JobTarget;
 }
+
+/** The order in which jobs of all states are listed. */
+export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
 
 /** Begins the reason in the history when a job is cancelled. */
 export const CANCELLED = 'the job was cancelled';

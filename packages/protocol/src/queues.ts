@@ -1,5 +1,4 @@
 /** Where the jobs of a queue lie (JOBS.md, "Keys"). They are ordinary keys. */
-import type { JobState } from './operations/move-job.js';
 import { checkName, journalDigits } from './journals.js';
 
 /** A job as it is stored. */
@@ -22,9 +21,6 @@ export interface QueueLimit {
   readonly jobs: number;
   readonly perMs: number;
 }
-
-/** The order in which jobs of all states are listed. */
-export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
 
 /** `next` of the page for a worker whose key is gone. */
 export const WORKER_GONE = 'gone';
