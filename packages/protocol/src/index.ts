@@ -77,16 +77,14 @@ export { ADMIN, ANY_TOKEN, BACKUP, type Need, NOTHING, range } from './rights/ne
 export * from './rights/owner-request.js';
 export * from './rights/refusal.js';
 export type * from './rights/rights-change.js';
-export { needsOfRequest, needsOfWatch } from './rights/request-needs.js';
 export { moreRights, password, roleRanges, tokenCodec, tokenFields } from './rights/rights-codec.js';
 export * from './rights/tokens.js';
 export * from './shares.js';
 
 export * from './requests/frame-codec.js';
-export { eventBytes, noteBytes, noteCodec, positionCodec } from './requests/history-codec.js';
-export { requestBytesHint, requestCodec } from './requests/request-codec.js';
-export type * from './requests/requests.js';
-export { responseBytesHint, responseCodec } from './requests/response-codec.js';
+export * from './requests/history.js';
+export * from './requests/requests.js';
+export * from './requests/responses.js';
 
 export * from './sender/fifo.js';
 export * from './sender/operation.js';

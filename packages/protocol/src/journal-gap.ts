@@ -1,6 +1,6 @@
 /** For readers that follow a journal: its numbers may go on behind a gap, as when `kvctl load` puts later entries. */
 import { KvdError } from './errors.js';
-import type { JournalPage } from './requests/requests.js';
+import type { JournalPage } from './requests/responses.js';
 
 /** Behind the keys of all entries. */
 export const JOURNAL_END = ':';

@@ -17,14 +17,9 @@ import type { TxnOperation, TxnOperationResult } from '../src/operations/operati
 import { bytes, entry, id, key, ofType, record, text, uint, value } from './generators.js';
 import { type AnySample, SAMPLES } from './operation-samples.js';
 import { ERROR_CODES } from '../src/errors.js';
-import type {
-  KvEvent,
-  Lease,
-  Request,
-  Response,
-  RevisionNote,
-  WatchMessage,
-} from '../src/requests/requests.js';
+import type { KvEvent, RevisionNote, WatchMessage } from '../src/requests/history.js';
+import type { Lease, Response } from '../src/requests/responses.js';
+import type { Request } from '../src/requests/requests.js';
 import { encodeCommand } from '../src/commands/command-codec.js';
 
 export { bytes, id, ofType, record, text, uint, value };

@@ -13,15 +13,14 @@ import {
   encodeWatchMessage,
   encodeWelcome,
 } from '../src/requests/frame-codec.js';
-import { eventBytes, noteCodec } from '../src/requests/history-codec.js';
+import { eventBytes, noteCodec, type WatchMessage } from '../src/requests/history.js';
 import { CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../src/limits.js';
 import { decodeAs, encodeAs } from '../src/msgpack/codec.js';
 import { MsgpackReader } from '../src/msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../src/msgpack/msgpack-writer.js';
-import { responseCodec } from '../src/requests/response-codec.js';
-import type { Response, WatchMessage } from '../src/requests/requests.js';
-import * as gen from './arbitraries.js';
+import { type Response, responseCodec } from '../src/requests/responses.js';
 import { clientItems, hex, holds, serverItems, unhex, utf8 } from './frames.js';
+import * as gen from './arbitraries.js';
 
 const BAD_FRAME = { code: 'KVD_BAD_FRAME' };
 t.test('requests and responses that share a message come out one by one', async (t) => {

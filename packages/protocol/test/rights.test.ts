@@ -4,12 +4,10 @@ import { NO_ORIGIN } from '../src/commands/command-fields.js';
 import type { Command } from '../src/commands/commands.js';
 import { op, type TxnOperation } from '../src/operations/operations.js';
 import { prefixEnd } from '../src/prefix.js';
-import type { Request } from '../src/requests/requests.js';
+import { needsOfRequest, needsOfWatch, type Request } from '../src/requests/requests.js';
 import { needsOfCommand } from '../src/rights/command-needs.js';
-import { KeyRanges } from '../src/rights/refusal.js';
+import { type Asker, askerOf, KeyRanges, type Owners, refusalOf } from '../src/rights/refusal.js';
 import type { Need } from '../src/rights/need.js';
-import { type Asker, askerOf, type Owners, refusalOf } from '../src/rights/refusal.js';
-import { needsOfRequest, needsOfWatch } from '../src/rights/request-needs.js';
 import { encodeCommand } from '../src/commands/command-codec.js';
 import { type Access, type Grant, OWN_TOKEN, tokenIdOf } from '../src/rights/tokens.js';
 

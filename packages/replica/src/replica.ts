@@ -8,10 +8,25 @@
  *
  * The parts find each other through this object (parts.ts). The simulator replaces some of their methods to plant bugs.
  */
-import type { ClusterId, Identity, PaxosNode, ReplicaId, Slot } from '@kvd/paxos';
-import { ZERO_BALLOT } from '@kvd/paxos';
-import type { Need, Refusal, Request, Revision, TokenId, WatchRequest } from '@kvd/protocol';
-import { LEVEL, OWNERS_LEVEL } from '@kvd/protocol';
+import {
+  type ClusterId,
+  type Identity,
+  type PaxosNode,
+  type ReplicaId,
+  type Slot,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
+import {
+  errorResponse,
+  LEVEL,
+  type Need,
+  OWNERS_LEVEL,
+  type Refusal,
+  type Request,
+  type Revision,
+  type TokenId,
+  type WatchRequest,
+} from '@kvd/protocol';
 import type {
   PaxosRole,
   ReplicaApi,
@@ -43,7 +58,6 @@ import type { Parts, ServingRefusal } from './parts.js';
 import type { TransportHandler } from './ports.js';
 import { refusalOfCommand } from './requests/asking.js';
 import { OwnRequests } from './requests/own-requests.js';
-import { errorResponse } from './requests/pending.js';
 import { RequestServer } from './requests/request-server.js';
 import { Roles } from './roles.js';
 import { Serving } from './serving.js';

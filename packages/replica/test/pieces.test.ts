@@ -1,19 +1,37 @@
 /** Parts of a replica by themselves: the clock, hashes, the log, and how requests end. */
-import type { Envelope, Message, PaxosNode, Persist, RecoveredLog, ReplicaId } from '@kvd/paxos';
-import { ConfigurationHistory, ZERO_BALLOT } from '@kvd/paxos';
-import type { MemberChange, Request, Response } from '@kvd/protocol';
-import { decodeCommand, encodeCommand, KvdError, LEVEL, NO_TOKEN, OWN_TOKEN } from '@kvd/protocol';
+import {
+  ConfigurationHistory,
+  type Envelope,
+  type Message,
+  type PaxosNode,
+  type Persist,
+  type RecoveredLog,
+  type ReplicaId,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
+import {
+  decodeCommand,
+  encodeCommand,
+  errorResponse,
+  KvdError,
+  LEVEL,
+  type MemberChange,
+  NO_TOKEN,
+  OWN_TOKEN,
+  type Request,
+  type Response,
+} from '@kvd/protocol';
 import { test } from 'tap';
 import type { ReplySink } from '../src/api.js';
 import { CatchUp } from '../src/log/catch-up.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
-import { StateDigests, SPLIT } from '../src/state/state-digests.js';
+import { SPLIT, StateDigests } from '../src/state/state-digests.js';
 import { ForwardsTaken } from '../src/requests/forwards-taken.js';
 import { Housekeeper } from '../src/leadership/housekeeper.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { LogDriver } from '../src/log/log-driver.js';
 import { LogWindow } from '../src/log/log-window.js';
-import { errorResponse, Pending } from '../src/requests/pending.js';
+import { Pending } from '../src/requests/pending.js';
 import { Levels } from '../src/membership/levels.js';
 import { Neighbours } from '../src/peers/neighbours.js';
 import { targetsAt } from '../src/leadership/retention.js';

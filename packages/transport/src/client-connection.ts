@@ -17,8 +17,9 @@ import {
   encodeResponse,
   encodeWatchMessage,
   encodeWelcome,
-  ERRORS,
   type ErrorCode,
+  errorIn,
+  errorResponse,
   KvdError,
   type Request,
   type Response,
@@ -31,12 +32,12 @@ import type { ReplySink, WatchSink } from '@kvd/replica';
 import { WebSocket } from 'ws';
 import {
   asBytes,
+  type CheckedConnection,
   CLOSE,
   type CloseCode,
   closeReason,
   FrameCoalescer,
   type LivenessCheck,
-  type CheckedConnection,
 } from '@kvd/socket';
 
 /** Refusals for lack of rights, which are logged. */
@@ -144,8 +145,8 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.unanswered.delete(requestId);
     this.unansweredBytes -= bytes;
     this.listener.release(bytes);
-    const error = response.type === 'result' ? response.result : response;
-    if (error.type === 'error' && REFUSALS.has(error.code)) this.listener.logRefusal(this, error.message);
+    const error = errorIn(response);
+    if (error !== null && REFUSALS.has(error.code)) this.listener.logRefusal(this, error.message);
     this.answer(requestId, response);
   }
 
@@ -349,10 +350,6 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.listener.logOf('debug', 'client-closed', this, reason);
     this.listener.forget(this);
   }
-}
-
-function errorResponse(code: ErrorCode, message: string): Response {
-  return { type: 'error', code, message, outcome: ERRORS[code].outcome };
 }
 
 function closeCodeOf(code: ErrorCode): CloseCode {

@@ -8,7 +8,8 @@
  */
 import {
   encodeCommand,
-  errorOf,
+  errorIn,
+  errorResponse,
   NO_ORIGIN,
   type Origin,
   type Request,
@@ -73,13 +74,12 @@ export class OwnSession {
     const place = session.number();
     const response = await this.#send(leftMs, command, client);
     place.state = 'known';
-    if (errorOf(response)?.code !== 'KVD_SESSION_EXPIRED') {
+    if (errorIn(response)?.code !== 'KVD_SESSION_EXPIRED') {
       if (response.type === 'result') session.used(nowMs);
       return response;
     }
     if (this.#session === session) this.#session = null;
-    const message = 'the session of this replica has expired';
-    return { type: 'error', code: 'KVD_OUTCOME_UNKNOWN', message, outcome: 'unknown' };
+    return errorResponse('KVD_OUTCOME_UNKNOWN', 'the session of this replica has expired');
   }
 
   #send(timeoutMs: number, command: Uint8Array, client?: Socket): Promise<Response> {
@@ -121,10 +121,5 @@ export class OwnSession {
 }
 
 function notDone(message: string): Response {
-  return {
-    type: 'error',
-    code: 'KVD_UNAVAILABLE',
-    message: `${message}; nothing was done`,
-    outcome: 'not-done',
-  };
+  return errorResponse('KVD_UNAVAILABLE', `${message}; nothing was done`);
 }

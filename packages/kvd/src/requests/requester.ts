@@ -4,31 +4,22 @@
  * reads.
  */
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
-import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
+import { errorResponse, isChange, NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { Socket } from 'node:net';
 import type { ReadLog } from '../rights/read-log.js';
 import { OwnSession } from './own-session.js';
 import { whenGone } from './when-gone.js';
 
-const GONE: Response = {
-  type: 'error',
-  code: 'KVD_OUTCOME_UNKNOWN',
-  message: 'the client closed the connection',
-  outcome: 'unknown',
-};
+const GONE = errorResponse('KVD_OUTCOME_UNKNOWN', 'the client closed the connection');
+const STOPPED = errorResponse('KVD_OUTCOME_UNKNOWN', 'this replica stopped before the answer was known');
 /** How long after its own deadline a request may still be answered. */
 const GRACE_MS = 2_000;
-
-interface Waiting {
-  readonly resolve: (response: Response) => void;
-  readonly timer: NodeJS.Timeout;
-}
 
 export class Requester implements ReplySink {
   readonly token: TokenId;
   readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
   readonly #log: ReadLog | null;
-  readonly #waiting = new Map<number, Waiting>();
+  readonly #waiting = new Map<number, (response: Response) => void>();
   #lastId = 0;
   /** The session for changes without an Idempotency-Key. */
   readonly session = new OwnSession((request, client) => this.request(request, client));
@@ -62,44 +53,28 @@ export class Requester implements ReplySink {
         this.#replica.forgetSink(this, id);
         this.reply(id, GONE);
       });
-      const resolve = (response: Response): void => {
+      this.#waiting.set(id, (response) => {
+        this.#waiting.delete(id);
+        clearTimeout(timer);
         unwatch();
         settle(response);
-      };
-      this.#waiting.set(id, { resolve, timer });
+      });
       this.#replica.request(this, id, request);
     });
   }
 
   reply(requestId: number, response: Response): void {
-    const waiting = this.#waiting.get(requestId);
-    if (waiting === undefined) return;
-    this.#waiting.delete(requestId);
-    clearTimeout(waiting.timer);
-    waiting.resolve(response);
+    this.#waiting.get(requestId)?.(response);
   }
 
   /** Ends all waits, because the replica has stopped. */
   close(): void {
     this.#replica.forgetSink(this);
-    for (const [id, { resolve, timer }] of this.#waiting) {
-      clearTimeout(timer);
-      this.#waiting.delete(id);
-      resolve({
-        type: 'error',
-        code: 'KVD_OUTCOME_UNKNOWN',
-        message: 'this replica stopped before the answer was known',
-        outcome: 'unknown',
-      });
-    }
+    for (const id of this.#waiting.keys()) this.reply(id, STOPPED);
   }
 }
 
 function unanswered(request: Request): Response {
-  const message = `no answer within ${request.timeoutMs} ms`;
-  const changes =
-    request.type === 'mutate' || (request.type === 'members' && request.change !== null && !request.plan);
-  return changes
-    ? { type: 'error', code: 'KVD_OUTCOME_UNKNOWN', message, outcome: 'unknown' }
-    : { type: 'error', code: 'KVD_TIMEOUT', message, outcome: 'not-done' };
+  const code = isChange(request) ? 'KVD_OUTCOME_UNKNOWN' : 'KVD_TIMEOUT';
+  return errorResponse(code, `no answer within ${request.timeoutMs} ms`);
 }

@@ -1,6 +1,6 @@
 /** The JSON form of a job, in the client, kvctl and HTTP. What people have sent stands in it as it was sent. */
 import type { JobRecord } from '../queues.js';
-import type { StoredJob } from '../requests/requests.js';
+import type { StoredJob } from '../requests/responses.js';
 import { JsonText, parseJsonKeeping, writeJson } from './json-text.js';
 
 const kept = (bytes: Uint8Array): JsonText | undefined =>

@@ -6,7 +6,8 @@
  */
 import type { CommandResult, OperationOutcome } from '../commands/commands.js';
 import { txnOperationJson } from '../operations/operations.js';
-import type { JournalEntry, KvEvent, Lease, RevisionEvents, RevisionNote } from '../requests/requests.js';
+import type { JournalEntry, Lease } from '../requests/responses.js';
+import type { KvEvent, RevisionEvents, RevisionNote } from '../requests/history.js';
 import { bytesField, entryJson, type JsonFields } from './entry-json.js';
 
 export * from './entry-json.js';

@@ -31,8 +31,18 @@ export type Variants<U extends Tagged> = {
   readonly [Type in U['type']]: readonly [
     number,
     Fields<FieldsOf<U, Type>> | Codec<Extract<U, { readonly type: Type }>>,
+    ...unknown[],
   ];
 };
+
+/** What a codec reads, or a table of codecs. So a type need not repeat the fields of its table. */
+export type Decoded<C> =
+  C extends Codec<infer T> ? T : { readonly [Name in keyof C]: C[Name] extends Codec<infer T> ? T : never };
+
+/** What a Union of these variants reads. */
+export type OneOf<V extends Record<string, readonly unknown[]>, Type extends keyof V = keyof V> = {
+  [Each in Type]: { readonly type: Each } & Readonly<Decoded<V[Each][1]>>;
+}[Type];
 
 export function codec<T>(
   write: (out: MsgpackWriter, value: T) => void,
@@ -141,7 +151,7 @@ export function fields<T extends object>(table: Fields<T>): FieldsCodec<T> {
 }
 
 /** An array of exactly these fields. */
-export function record<T extends object>(what: string, table: Fields<T>): Codec<T> {
+export function record<T extends object>(what: string, table: Fields<T>): Codec<Readonly<T>> {
   const inner = fields(table);
   return codec(
     (out, value) => {

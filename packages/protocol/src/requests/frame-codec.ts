@@ -25,19 +25,23 @@ import {
   ADDRESS_BYTES_MAX,
   CLIENT_NAME_BYTES_MAX,
   INVALID_REQUESTS_PER_FRAME_MAX,
-  KEY_BYTES_MAX,
   PROTOCOL_VERSION,
-  RANGE_END_BYTES_MAX,
   REPLICA_ID_MAX,
 } from '../limits.js';
-import { bin, bool, type Codec, fields, uint } from '../msgpack/codec.js';
+import { type Codec, fields } from '../msgpack/codec.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import { ID_OR_NONE, packed } from '../msgpack/packed.js';
-import { watchMessageBytesHint, watchMessageCodec } from './history-codec.js';
-import { requestBytesHint, requestCodec } from './request-codec.js';
-import type { ClientHello, Request, Response, WatchMessage, WatchRequest, Welcome } from './requests.js';
-import { responseBytesHint, responseCodec } from './response-codec.js';
+import {
+  watchFields,
+  type WatchMessage,
+  watchMessageBytesHint,
+  watchMessageCodec,
+  type WatchRequest,
+} from './history.js';
+import { type Response, responseBytesHint, responseCodec } from './responses.js';
+import { type Request, requestBytesHint, requestCodec } from './requests.js';
+import type { ClusterId, ReplicaId } from '../ids.js';
 
 /**
  * Numbers of items. They pair up: a hello is answered by a welcome, a request by a response, a watch by
@@ -52,6 +56,27 @@ const UNWATCH = 4;
 const HELLO_FIELDS_MAX = 15;
 const OVERHEAD_BYTES = 64;
 
+/** The first frame of a client's connection. */
+export interface ClientHello {
+  readonly type: 'client-hello';
+  readonly protocolVersion: number;
+  /** The cluster that the replica must belong to. Empty: any. */
+  readonly clusterId: ClusterId;
+  /** The client's name in the replica's logs. */
+  readonly name: string;
+}
+
+/** The replica's answer to the hello. Sent again whenever the leader or the members change. */
+export interface Welcome {
+  readonly type: 'welcome';
+  readonly protocolVersion: number;
+  readonly clusterId: ClusterId;
+  readonly replicaId: ReplicaId;
+  /** 0: the leader is not known. */
+  readonly leaderId: ReplicaId;
+  readonly members: readonly { readonly id: ReplicaId; readonly address: string }[];
+}
+
 /** The fields after the protocol version. */
 const clientHello = packed('client-hello', CLIENT_NAME_BYTES_MAX, { clusterId: ID_OR_NONE, name: '' });
 const welcomeFields = packed<Omit<Welcome, 'type' | 'protocolVersion'>>('welcome', ADDRESS_BYTES_MAX, {
@@ -60,13 +85,7 @@ const welcomeFields = packed<Omit<Welcome, 'type' | 'protocolVersion'>>('welcome
   leaderId: REPLICA_ID_MAX,
   members: [{ id: REPLICA_ID_MAX, address: '' }],
 });
-const watchRequest = fields<WatchRequest>({
-  from: bin('from', KEY_BYTES_MAX),
-  to: bin('to', RANGE_END_BYTES_MAX),
-  fromRevision: uint('from revision'),
-  previous: bool('previous'),
-});
-
+const watchRequest = fields(watchFields);
 const nothing = fields({});
 
 /** Receives the items of a client's message. */

@@ -1,4 +1,4 @@
-/** The rights that a request needs. command-needs.ts and request-needs.ts say which request needs what. */
+/** The rights that a request needs. command-needs.ts and requests.ts say which request needs what. */
 import type { LeaseId, SessionId } from '../commands/parts.js';
 import { journalPrefix, JOURNALS_PREFIX } from '../journals.js';
 import { prefixEnd } from '../prefix.js';

@@ -8,10 +8,11 @@
 import { encodeCommand } from '../commands/command-codec.js';
 import type { Origin, SessionId } from '../commands/commands.js';
 import { withOrigin } from '../commands/with-origin.js';
-import { ERRORS, type ErrorCode, KvdError, type Outcome, outcomeOf, withCause } from '../errors.js';
+import { type ErrorCode, ERRORS, KvdError, type Outcome, outcomeOf, withCause } from '../errors.js';
 import { operationId } from '../json/json.js';
 import { copyBytes } from '../operations/arguments.js';
-import type { MutateRequest, Request, Response } from '../requests/requests.js';
+import type { MutateRequest, Request } from '../requests/requests.js';
+import type { Response } from '../requests/responses.js';
 import type { Place } from './session.js';
 
 /** What the history says of a mutation. An empty principal means the principal of the session. */
@@ -188,15 +189,6 @@ export class Operation {
 export function unexpected(response: Response, outcome: Outcome): KvdError {
   const type = response.type === 'result' ? response.result.type : response.type;
   return new KvdError('KVD_INTERNAL', `the replica sent an answer of type '${type}'`, outcome);
-}
-
-/** The error in a response; null when it has none. */
-export function errorOf(response: Response): KvdError | null {
-  if (response.type === 'error') return new KvdError(response.code, response.message, response.outcome);
-  if (response.type === 'result' && response.result.type === 'error') {
-    return new KvdError(response.result.code, response.result.message);
-  }
-  return null;
 }
 
 function payloadBytes(task: Task): number {

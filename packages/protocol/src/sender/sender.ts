@@ -10,11 +10,11 @@
  */
 import { encodeCommand } from '../commands/command-codec.js';
 import type { CommandResult } from '../commands/commands.js';
-import { ERRORS, type ErrorCode, KvdError, withCause } from '../errors.js';
+import { type ErrorCode, ERRORS, KvdError, withCause } from '../errors.js';
 import { SESSION_IN_FLIGHT_MAX, SESSION_TTL_MS } from '../limits.js';
-import type { Response } from '../requests/requests.js';
+import { errorIn, type Response } from '../requests/responses.js';
 import { Backlog, type BacklogBounds } from './backlog.js';
-import { errorOf, Operation, type Task, unexpected } from './operation.js';
+import { Operation, type Task, unexpected } from './operation.js';
 import { type Place, Session } from './session.js';
 
 /** A connection to one replica. */
@@ -194,7 +194,7 @@ export class Sender<L extends Line> {
     const operation = line.outstanding.get(requestId);
     if (operation === undefined) return;
     forget(line, operation);
-    const error = errorOf(response);
+    const error = errorIn(response);
     if (error === null) {
       this.sessionOf(operation)?.used(operation.begunMs);
       this.host.useful(line, nowMs);
@@ -203,7 +203,7 @@ export class Sender<L extends Line> {
     } else {
       // The cluster may be full of the results that it keeps for this client.
       if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.acknowledge(false);
-      this.onRefusal(operation, line, error);
+      this.onRefusal(operation, line, new KvdError(error.code, error.message, error.outcome));
     }
     if (this.backlog.length > 0) this.pump();
   }

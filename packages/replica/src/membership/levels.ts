@@ -1,14 +1,10 @@
 /** What may be in the log: what every member understands (PROTOCOL.md, "Levels"). */
 import { levelOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {
-  BACKWARDS_LEVEL,
-  JOBS_LEVEL,
-  JOURNALS_LEVEL,
-  levelOfCommand,
+  levelOfRequest,
   NO_TOKEN,
   PROMPT_LEVEL,
   type Request,
-  TIMES_LEVEL,
   type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
@@ -83,27 +79,5 @@ export class Levels {
   /** Does the leader understand the level? True while there is none, because the request waits for one. */
   private isKnownTo(leader: ReplicaId, needed: number): boolean {
     return this.neighbours.of(leader).every(({ level }) => level >= needed);
-  }
-}
-
-function levelOfRequest(request: Request): number {
-  switch (request.type) {
-    case 'mutate':
-      return levelOfCommand(request.command);
-    case 'auth':
-      return TOKENS_LEVEL;
-    case 'history-back':
-      return BACKWARDS_LEVEL;
-    case 'now':
-      return PROMPT_LEVEL;
-    case 'jobs':
-      return JOBS_LEVEL;
-    case 'revision-at':
-      return TIMES_LEVEL;
-    case 'journal':
-    case 'journals':
-      return JOURNALS_LEVEL;
-    default:
-      return 0;
   }
 }

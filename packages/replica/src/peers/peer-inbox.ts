@@ -1,8 +1,8 @@
 /** Hands each message of a peer to the part of the replica that it is for. */
 import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
+import { errorResponse } from '@kvd/protocol';
 import type { Parts } from '../parts.js';
 import { ForwardsTaken } from '../requests/forwards-taken.js';
-import { errorResponse } from '../requests/pending.js';
 import type { Forward, ForwardAnswer, ForwardAsked, PeerMessage } from '../wire/peer-messages.js';
 
 export class PeerInbox {

@@ -6,14 +6,19 @@
  *
  * The rule is decided here and nowhere else in a replica. The caller gives the error of its own attempt.
  */
-import type { CommandResult, ErrorCode, Request, Response } from '@kvd/protocol';
 import {
+  type ErrorCode,
+  errorIn,
+  errorResponse,
   ERRORS,
   IDEMPOTENCY_TTL_MS,
+  isChange,
   isRetrySafe,
   NO_TOKEN,
   outcomeOf,
   peekCommand,
+  type Request,
+  type Response,
   TIMEOUT_MS_MAX,
   type TokenId,
 } from '@kvd/protocol';
@@ -137,10 +142,7 @@ export class Pending {
 
   /** May the request change anything? */
   get changes(): boolean {
-    const { request } = this;
-    return (
-      request.type === 'mutate' || (request.type === 'members' && request.change !== null && !request.plan)
-    );
+    return isChange(this.request);
   }
 
   /**
@@ -170,7 +172,7 @@ export class Pending {
   }
 
   private answerOf(response: Response): Response {
-    const error = response.type === 'result' ? errorIn(response.result) : null;
+    const error = response.type === 'result' ? errorIn(response) : null;
     if (error === null || !this.isUnknown(error.code, this.earlierEntered)) return response;
     return unknownOutcome(`${error.code}: ${error.message}; an earlier attempt may have been done`);
   }
@@ -227,14 +229,6 @@ export function deadlineOf(request: Request, { nowTick, tickMs }: RequestTime): 
   return nowTick + Math.max(1, Math.ceil(timeoutOf(request) / tickMs));
 }
 
-export function errorResponse(code: ErrorCode, message: string): Response {
-  return { type: 'error', code, message, outcome: ERRORS[code].outcome };
-}
-
 function unknownOutcome(message: string): Response {
   return errorResponse('KVD_OUTCOME_UNKNOWN', message);
-}
-
-function errorIn(result: CommandResult): Extract<CommandResult, { type: 'error' }> | null {
-  return result.type === 'error' ? result : null;
 }

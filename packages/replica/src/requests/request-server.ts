@@ -10,6 +10,7 @@ import type { Ballot, ChosenEntry, PaxosNode, Ready, ReplicaId, Slot } from '@kv
 import {
   type CommandResult,
   type ErrorCode,
+  errorResponse,
   KvdError,
   type Need,
   needsOfRequest,
@@ -27,7 +28,7 @@ import { withToken } from './asking.js';
 import { Batcher } from './batcher.js';
 import { Forwards } from './forwards.js';
 import { JobDesk } from './job-desk.js';
-import { deadlineOf, errorResponse, type Outstanding, Pending } from './pending.js';
+import { deadlineOf, type Outstanding, Pending } from './pending.js';
 import { StateQueue } from './state-queue.js';
 import { StateReader } from './state-reader.js';
 import { TokenLimits } from './token-limits.js';

@@ -1,6 +1,7 @@
 /** Answers reads from the state of this replica as it is. */
 import type { Slot } from '@kvd/paxos';
 import {
+  errorResponse,
   type JobsRequest,
   KvdError,
   type MembersRequest,
@@ -9,7 +10,7 @@ import {
   type Response,
 } from '@kvd/protocol';
 import type { Moment, StateMachine } from '../ports.js';
-import { errorResponse, type Pending } from './pending.js';
+import type { Pending } from './pending.js';
 import { RevisionsBySlot } from './revisions-by-slot.js';
 import { Turns } from './turns.js';
 

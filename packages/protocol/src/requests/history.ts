@@ -1,0 +1,148 @@
+/**
+ * The history and the messages to watches, with their bytes, as part of responses and frames. Numbers never change.
+ */
+import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
+import { errorCode, messageText } from '../commands/result-codec.js';
+import {
+  IDEMPOTENCY_KEY_BYTES_MAX,
+  KEY_BYTES_MAX,
+  PAGE_ENTRIES_MAX,
+  PRINCIPAL_BYTES_MAX,
+  RANGE_END_BYTES_MAX,
+  REASON_BYTES_MAX,
+} from '../limits.js';
+import {
+  bin,
+  bool,
+  type Codec,
+  codec,
+  type Decoded,
+  list,
+  type OneOf,
+  optional,
+  record,
+  str,
+  uint,
+  Union,
+} from '../msgpack/codec.js';
+import type { ClusterMs, Entry, Revision } from '../commands/commands.js';
+
+const OVERHEAD_BYTES = 64;
+
+export const revision: Codec<Revision> = uint('revision');
+
+/** A change of one key. */
+export type KvEvent =
+  /** `previous` is what the key held before. Null when it was absent, or when that was not asked for. */
+  | { readonly type: 'put'; readonly entry: Entry; readonly previous: Entry | null }
+  | {
+      readonly type: 'delete';
+      readonly key: Uint8Array;
+      readonly modRevision: Revision;
+      readonly previous: Entry | null;
+    };
+
+const previous = optional(entryCodec);
+
+/** Written by hand, because each event is encoded for every watch that gets it. */
+const put: Codec<Extract<KvEvent, { readonly type: 'put' }>> = codec(
+  (out, change) => {
+    entryCodec.write(out, change.entry);
+    previous.write(out, change.previous);
+  },
+  (reader) => ({ type: 'put', entry: entryCodec.read(reader), previous: previous.read(reader) }),
+  2,
+);
+
+const event = new Union<KvEvent>('event', {
+  put: [1, put],
+  delete: [2, { key: bin('key', KEY_BYTES_MAX), modRevision: uint('mod revision'), previous }],
+});
+const events = list('events', PAGE_ENTRIES_MAX, event);
+
+/** The event at this index (from 0) of a revision. */
+export const positionCodec = record('position', { revision, index: uint('index') });
+export type HistoryPosition = Decoded<typeof positionCodec>;
+
+const noteFields = {
+  /** Wall-clock time of the leader, for people. */
+  wallMs: uint('wall-clock time'),
+  /** Id of the operation: a session and the number in it, or an idempotency key. */
+  session: uint('session'),
+  sequence: uint('sequence'),
+  idempotencyKey: bin('idempotency key', IDEMPOTENCY_KEY_BYTES_MAX),
+  principal: str('principal', PRINCIPAL_BYTES_MAX),
+  reason: str('reason', REASON_BYTES_MAX),
+};
+
+/** The author, time and reason of a change. All but the time is as the client said. Empty or 0: not said. */
+export interface RevisionNote extends Decoded<typeof noteFields> {
+  /** The cluster's time. Only replicas know it, from TIMES_LEVEL on. */
+  readonly clusterMs?: ClusterMs;
+}
+
+export const noteCodec: Codec<RevisionNote> = record('note', noteFields);
+
+/** What a revision did to the keys that were asked for. */
+export const revisionCodec = record('revision', { revision, note: noteCodec, events });
+export type RevisionEvents = Decoded<typeof revisionCodec>;
+
+/** Asks for the changes to the keys k with from <= k < to, from a revision on. */
+export const watchFields = {
+  from: bin('from', KEY_BYTES_MAX),
+  to: bin('to', RANGE_END_BYTES_MAX),
+  /** The first revision to report. 0: the next one. */
+  fromRevision: uint('from revision'),
+  /** Report with each event what the key held before. */
+  previous: bool('previous'),
+};
+export type WatchRequest = Decoded<typeof watchFields>;
+
+/** Messages to a watch. `created` is the first; events and progress follow; `ended` is the last, if there is one. */
+const WATCH_MESSAGES = {
+  /** All later messages are about revisions above this one. */
+  created: [1, { revision }],
+  /**
+   * Events of the revisions above `previous`, up to `revision`. `previous` is the revision of the last event
+   * sent before, or that of `created`. `more`: the next message begins with more events of `revision`.
+   */
+  events: [2, { previous: uint('previous revision'), revision, more: bool('more'), events }],
+  /** All events up to `revision` were sent. `behind`: the client reads more slowly than events come. */
+  progress: [3, { revision, behind: bool('behind') }],
+  /**
+   * The watch is over. A new one from `resumeRevision` on misses nothing that is still kept. After
+   * KVD_COMPACTED the events before that are gone: read the current state, and watch from the revision after it.
+   */
+  ended: [4, { code: errorCode, message: messageText, resumeRevision: uint('revision to resume from') }],
+} as const;
+export type WatchMessage = OneOf<typeof WATCH_MESSAGES>;
+export const watchMessageCodec = new Union<WatchMessage>('watch message', WATCH_MESSAGES);
+
+/** About how many bytes a page of the history takes. */
+export function historyBytesHint(revisions: readonly RevisionEvents[]): number {
+  let bytes = OVERHEAD_BYTES;
+  for (const each of revisions) bytes += eventsBytesHint(each.events) + noteBytes(each.note);
+  return bytes;
+}
+
+/** About how many bytes a note takes. */
+export function noteBytes({ principal, reason, idempotencyKey }: RevisionNote): number {
+  return 3 * (principal.length + reason.length) + idempotencyKey.length + 2 * OVERHEAD_BYTES;
+}
+
+/** About how many bytes an event takes. */
+export function eventBytes(change: KvEvent): number {
+  const before = change.previous === null ? 0 : entryBytesHint(change.previous);
+  return before + (change.type === 'put' ? entryBytesHint(change.entry) : change.key.length + OVERHEAD_BYTES);
+}
+
+/** About how many bytes a message to a watch takes. */
+export function watchMessageBytesHint(message: WatchMessage): number {
+  return OVERHEAD_BYTES + (message.type === 'events' ? eventsBytesHint(message.events) : 0);
+}
+
+function eventsBytesHint(changes: readonly KvEvent[]): number {
+  let bytes = 0;
+  for (const change of changes) bytes += eventBytes(change);
+  return bytes;
+}

@@ -1,0 +1,309 @@
+/**
+ * What replicas answer. Each response is described once, with its bytes in a client's frame and between replicas; its type
+ * follows. Numbers never change.
+ */
+import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
+import { leaseIdCodec } from '../commands/lease-id.js';
+import { errorCode, messageText, resultBytesHint, resultCodec } from '../commands/result-codec.js';
+import { type ErrorCode, ERRORS, type Outcome } from '../errors.js';
+import { parseMembersReport } from '../json/members-json.js';
+import {
+  JOB_ID_BYTES_MAX,
+  JOB_ROOM_MAX,
+  JOURNAL_NAME_BYTES_MAX,
+  JOURNAL_PAGE_MAX,
+  KEY_BYTES_MAX,
+  LEASE_KEYS_MAX,
+  LEASE_PAGE_MAX,
+  MEMBERS_JSON_BYTES_MAX,
+  PAGE_ENTRIES_MAX,
+  PRINCIPAL_BYTES_MAX,
+  RANGE_END_BYTES_MAX,
+  ROLES_MAX,
+  TOKEN_NAME_BYTES_MAX,
+  TOKENS_MAX,
+  VALUE_BYTES_MAX,
+} from '../limits.js';
+import type { MembersReport } from '../members.js';
+import {
+  bin,
+  bool,
+  type Codec,
+  codec,
+  type Decoded,
+  fields,
+  type Fields,
+  list,
+  type OneOf,
+  optional,
+  record,
+  str,
+  uint,
+  Union,
+  word,
+} from '../msgpack/codec.js';
+import { moreRights, roleRanges, tokenFields, tokenName } from '../rights/rights-codec.js';
+import type { AuthReport, Held, ReportedToken } from '../rights/tokens.js';
+import { historyBytesHint, positionCodec, revision, revisionCodec } from './history.js';
+import { JOB_STATES, type JobState } from '../operations/move-job.js';
+import type { CommandResult, Entry, Revision } from '../commands/commands.js';
+
+const OVERHEAD_BYTES = 64;
+
+const leaseFields = {
+  lease: uint('lease'),
+  ttlMs: uint('time to live'),
+  /** Time left in ms, on the cluster's clock. 0: the lease is about to end. */
+  remainingMs: uint('time left'),
+  /** The keys of the lease, as many as fit a page. Empty in a list. */
+  keys: list('keys', LEASE_KEYS_MAX, bin('key', KEY_BYTES_MAX)),
+};
+
+export interface Lease extends Decoded<typeof leaseFields> {
+  /** See Entry.leaseId. */
+  readonly leaseId?: bigint;
+}
+
+const lease = widened<Lease>('lease', 'leaseId', leaseFields, { leaseId: leaseIdCodec });
+
+const membersReport: Codec<MembersReport> = codec(
+  (out, report) => out.str(JSON.stringify(report), MEMBERS_JSON_BYTES_MAX),
+  (reader) => parseMembersReport(reader.readStr('members report', MEMBERS_JSON_BYTES_MAX)),
+);
+
+/** By hand, because every put is answered by a result and every get by an entry. */
+const result: Codec<{ readonly type: 'result'; readonly result: CommandResult }> = codec(
+  (out, response) => resultCodec.write(out, response.result),
+  (reader) => ({ type: 'result', result: resultCodec.read(reader) }),
+);
+const entry: Codec<{ readonly type: 'entry'; readonly entry: Entry | null; readonly revision: Revision }> =
+  codec(
+    (out, response) => {
+      if (response.entry === null) out.nil();
+      else entryCodec.write(out, response.entry);
+      out.uint(response.revision);
+    },
+    (reader) => ({
+      type: 'entry',
+      entry: reader.readNil() ? null : entryCodec.read(reader),
+      revision: reader.readUint('revision'),
+    }),
+    2,
+  );
+
+/** A token as it is on the wire. */
+type WideToken = Omit<ReportedToken, 'held'> & { readonly held?: Held | null };
+
+const wideToken = widened<WideToken>('token', 'more', tokenFields, {
+  held: optional(
+    record('held', {
+      sessions: uint('sessions'),
+      leases: uint('leases'),
+      idempotencyKeys: uint('idempotency keys'),
+    }),
+  ),
+  more: moreRights,
+  hasPassword: bool('has a password'),
+});
+const reportedToken: Codec<ReportedToken> = codec(
+  (out, token) =>
+    wideToken.write(out, { ...token, held: token.held ?? null, hasPassword: token.hasPassword ?? false }),
+  (reader) => {
+    const { held, ...token } = wideToken.read(reader);
+    return held ? { ...token, held } : token;
+  },
+);
+const authReport = widened<AuthReport>(
+  'auth report',
+  'roles',
+  {
+    enabled: bool('enabled'),
+    name: str('name', TOKEN_NAME_BYTES_MAX),
+    admin: bool('admin'),
+    tokens: list('tokens', TOKENS_MAX, reportedToken),
+  },
+  { roles: list('roles', ROLES_MAX, record('role', { name: tokenName, ranges: roleRanges })) },
+);
+
+const journalEntry = record('entry of a journal', {
+  index: uint('number'),
+  value: bin('value', VALUE_BYTES_MAX),
+  /** Wall-clock time of the leader, for people. 0: the history of that time is gone. */
+  wallMs: uint('wall time'),
+  /** Who made the entry. Empty: not said, or the history of that time is gone. */
+  principal: str('principal', PRINCIPAL_BYTES_MAX),
+});
+export type JournalEntry = Decoded<typeof journalEntry>;
+
+/** A journal with its retention. */
+const journalState = record('journal', {
+  name: str('name', JOURNAL_NAME_BYTES_MAX),
+  /** The number that was given last, also if the entry is deleted. The next one is higher by 1. */
+  last: uint('last number'),
+  keepEntries: uint('entries to keep'),
+  keepMs: uint('ms to keep'),
+});
+export type JournalState = Decoded<typeof journalState>;
+
+/** A job as the state has it. Bytes are JSON, or empty. */
+const storedJob = record('job', {
+  id: str('id of a job', JOB_ID_BYTES_MAX),
+  state: word<JobState>('state of a job', JOB_STATES),
+  /** The value of the key `job`. Empty: it is gone, or was left out because the page is full or the worker knows it. */
+  record: bin('job', VALUE_BYTES_MAX),
+  /** How many attempts have begun. */
+  attempt: uint('attempt'),
+  /** 0: the job does not run. */
+  claim: uint('claim'),
+  /** When the attempt began, or the job may begin. 0: that is not known. */
+  startMs: uint('start'),
+  /** 0: it has not ended. */
+  endMs: uint('end'),
+  /** What the last attempt threw. */
+  error: bin('error', VALUE_BYTES_MAX),
+  result: bin('result', VALUE_BYTES_MAX),
+  /** The value of the key `notes`. */
+  notes: bin('notes', VALUE_BYTES_MAX),
+});
+export type StoredJob = Decoded<typeof storedJob>;
+
+/** Is there more behind this page? */
+const more = bool('more');
+
+/** `revision` is always the one at which the state was read. */
+const RESPONSES = {
+  /** What the state made of a command. That may be a refusal, too: see errorIn(). */
+  result: [1, result],
+  entry: [2, entry],
+  page: [
+    3,
+    {
+      entries: list('entries', PAGE_ENTRIES_MAX, entryCodec),
+      /** Number of matching keys in this page, also of those that a sieve left out. With countOnly `entries` is empty. */
+      count: uint('count'),
+      /** Where the next page begins. In reverse order, where it ends. Null: this is the last page. */
+      next: optional(bin('next', RANGE_END_BYTES_MAX)),
+      revision,
+    },
+  ],
+  /** A replica has refused the request, or could not finish it. */
+  error: [
+    4,
+    { code: errorCode, message: messageText, outcome: word<Outcome>('outcome', ['not-done', 'unknown']) },
+  ],
+  leases: [5, { leases: list('leases', LEASE_PAGE_MAX, lease), more, revision }],
+  history: [
+    6,
+    {
+      revisions: list('revisions', PAGE_ENTRIES_MAX, revisionCodec),
+      /**
+       * Where the next page begins. Null: this page reaches `revision`. The events of one revision can be split
+       * between two pages. Newest first: the next page has what was done before this event. Null: nothing that is
+       * kept.
+       */
+      next: optional(positionCodec),
+      revision,
+      /** The history up to this revision is gone. */
+      compactRevision: uint('compact revision'),
+    },
+  ],
+  members: [7, { report: membersReport }],
+  auth: [8, { report: authReport }],
+  journals: [9, { journals: list('journals', JOURNAL_PAGE_MAX, journalState), more, revision }],
+  /** `last`: the number that was given last, or the one below the first. */
+  journal: [
+    10,
+    { entries: list('entries', PAGE_ENTRIES_MAX, journalEntry), last: uint('last number'), more, revision },
+  ],
+  jobs: [
+    11,
+    {
+      jobs: list('jobs', JOB_ROOM_MAX, storedJob),
+      /** Where the next page begins; null: this is the last. Of a worker, null means that these are all that it has; see also WORKER_GONE. */
+      next: optional(str('next', 2 * JOB_ID_BYTES_MAX)),
+      revision,
+    },
+  ],
+  /** The revision that was asked for, and when it was made. */
+  'revision-at': [12, { revision, madeMs: uint('time') }],
+} as const;
+
+export type Response = OneOf<typeof RESPONSES>;
+export type ResponseOf<Type extends Response['type']> = OneOf<typeof RESPONSES, Type>;
+export type ScanPage = ResponseOf<'page'>;
+export type LeasesPage = ResponseOf<'leases'>;
+export type HistoryPage = ResponseOf<'history'>;
+export type JournalsPage = ResponseOf<'journals'>;
+export type JournalPage = ResponseOf<'journal'>;
+export type JobsPage = ResponseOf<'jobs'>;
+export type RevisionAt = ResponseOf<'revision-at'>;
+
+export const responseCodec = new Union<Response>('response', RESPONSES);
+
+export function errorResponse(code: ErrorCode, message: string): Response {
+  return { type: 'error', code, message, outcome: ERRORS[code].outcome };
+}
+
+/**
+ * The error in a response, whoever made it; null: there is none. A replica's error is the response itself. The state's
+ * refusal is a result, because it comes from the log and is the same on every replica. It has no `outcome`.
+ */
+export function errorIn(
+  response: Response,
+): { readonly code: ErrorCode; readonly message: string; readonly outcome?: Outcome } | null {
+  const answer = response.type === 'result' ? response.result : response;
+  return answer.type === 'error' ? answer : null;
+}
+
+/** About how many bytes a response takes. */
+export function responseBytesHint(response: Response): number {
+  switch (response.type) {
+    case 'result':
+      return resultBytesHint(response.result) + OVERHEAD_BYTES;
+    case 'entry':
+      return (response.entry === null ? 0 : entryBytesHint(response.entry)) + OVERHEAD_BYTES;
+    case 'page': {
+      let bytes = KEY_BYTES_MAX + OVERHEAD_BYTES;
+      for (const entry of response.entries) bytes += entryBytesHint(entry);
+      return bytes;
+    }
+    case 'history':
+      return historyBytesHint(response.revisions);
+    default:
+      return bytesIn(response);
+  }
+}
+
+/** Counts all texts and bytes in a value, and something for each object. */
+function bytesIn(value: unknown): number {
+  if (typeof value === 'string' || value instanceof Uint8Array) return value.length;
+  if (typeof value !== 'object' || value === null) return 0;
+  return Object.values(value).reduce((sum: number, each) => sum + bytesIn(each), OVERHEAD_BYTES);
+}
+
+/**
+ * A record with `later` fields that clients of earlier releases do not know. They are written only between replicas, and
+ * only if the value has the field `sign`.
+ */
+function widened<T extends object>(
+  what: string,
+  sign: keyof T,
+  first: Partial<Fields<T>>,
+  later: Partial<Fields<Required<T>>>,
+): Codec<T> {
+  const [narrow, wide] = [fields(first as Fields<T>), fields({ ...first, ...later } as Fields<T>)];
+  return codec(
+    (out, value) => {
+      const form = value[sign] === undefined || out.isForClients ? narrow : wide;
+      out.array(form.width);
+      form.write(out, value);
+    },
+    (reader) => {
+      const length = reader.readArrayHeader(wide.width, what);
+      if (length === narrow.width) return narrow.read(reader);
+      if (length < wide.width)
+        reader.refuse(`${what}: an array of ${narrow.width} expected, not of ${length}`);
+      return wide.read(reader);
+    },
+  );
+}
