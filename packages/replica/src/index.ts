@@ -1,10 +1,12 @@
 export type * from './api.js';
 export type * from './leadership/retention.js';
 export type * from './ports.js';
-export type * from './steps/step.js';
-export { stepJson } from './steps/step-json.js';
+export * from './steps/step.js';
 export { StepOrder, type ToldStep } from './steps/step-order.js';
 export { waitsFor } from './requests/job-desk.js';
 export { DIGEST_SLOTS } from './state/state-digests.js';
 export { Replica } from './replica.js';
-export * from './wire/index.js';
+export * from './wire/batch.js';
+export * from './wire/log-codec.js';
+export { decodePeerFrame, decodePeerHello, encodePeerHello, encodePeerMessage } from './wire/peer-codec.js';
+export * from './wire/peer-messages.js';

@@ -1,6 +1,6 @@
 /**
  * What a replica does after each input: it asks the core what is to be done, does it, applies what is chosen, and
- * answers, until nothing more can be done at once.
+ * answers, until nothing more can be done at once. And what it does when its log or its state fails.
  */
 import type {
   ChosenEntry,
@@ -12,9 +12,10 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import type { CommandResult } from '@kvd/protocol';
-import { asDefect } from './defect.js';
+import { type CommandResult, KvdError } from '@kvd/protocol';
 import type { Parts } from './parts.js';
+import type { Notices } from './notices.js';
+import type { ReplicaFailure } from './api.js';
 
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
 const PROMPT_COMMANDS_MAX = 8;
@@ -24,7 +25,13 @@ export class Loop {
   /** True after endOfTurn was asked for, until it comes. */
   private turnEnds = false;
 
-  constructor(private readonly replica: Parts) {}
+  constructor(
+    private readonly replica: Parts & {
+      readonly notices: Notices;
+      /** Ends a stop once everything is answered and flushed. */
+      finishStop(): void;
+    },
+  ) {}
 
   private run(): void {
     const { requests, node, keeper, watches, watchRights, notices } = this.replica;
@@ -32,7 +39,7 @@ export class Loop {
     do {
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.carryOut(ready);
-      keeper.pump();
+      keeper.applier.pump(node.chosenThrough);
       // Comes first, so that a watch that lost its right gets nothing that was written after that.
       watchRights.onApplied();
       watches.onRevisions();
@@ -52,7 +59,7 @@ export class Loop {
     if (ready.send.some(({ message }) => message.type === 'heartbeat')) membership.onHeartbeat();
     if (ready.persist) driver.write(ready.persist, ready.sendAfterPersist);
     else traffic.transmit(ready.sendAfterPersist);
-    keeper.push(ready.chosen);
+    keeper.applier.push(ready.chosen);
     for (const { to, fromSlot, throughSlot } of ready.fetches) catchUp.serve(to, fromSlot, throughSlot);
     requests.onReady(ready);
     keeper.startSnapshot(ready.snapshotFrom);
@@ -65,7 +72,7 @@ export class Loop {
     steps.onWritten(persist, after);
     traffic.transmit(after);
     node.step({ type: 'persisted', marker });
-    keeper.onChosenThroughWritten();
+    keeper.applier.onChosenThroughWritten();
     this.drain();
   }
 
@@ -138,4 +145,61 @@ export class Loop {
     this.turnEnds = false;
     this.drain();
   };
+
+  /** Something has completed that the owner may wait for. */
+  progress(): void {
+    this.drain();
+    this.replica.notices.changed();
+  }
+
+  // Failures
+
+  /** The log cannot be written. Nothing that this replica says is on its disk, so it says nothing. (S1) */
+  onLogFailure(error: Error): void {
+    this.replica.tracer.event('error', 'log-failed', { error: error.message });
+    this.replica.node.poison();
+    // Reports at once that this replica cannot vote.
+    this.replica.membership.onStateChanged();
+    this.onFailure({ kind: 'log', error });
+  }
+
+  /** Called with the error that made the state untrustworthy; null: it is trusted again. */
+  onTrust(error: Error | null): void {
+    const { node, membership, requests, watches, keeper, notices, down, ports } = this.replica;
+    membership.onStateChanged();
+    if (error !== null) {
+      node.killRole('proposer');
+      requests.onStateDistrusted();
+      // The clients can go on with their watches at a replica whose state is right.
+      watches.endAll('KVD_STATE_DIVERGED', keeper.trouble);
+      ports.listeners?.onFailure?.({ kind: 'state', error });
+    } else {
+      watches.onStateReplaced();
+      if (!down.has('proposer')) node.restoreRole('proposer', ports.log.recovered);
+    }
+    notices.changed();
+  }
+
+  /** Tells the owner. */
+  onFailure(failure: ReplicaFailure): void {
+    this.replica.ports.listeners?.onFailure?.(failure);
+    this.progress();
+  }
+}
+
+/**
+ * Errors in the replica's own work. A KvdError would be taken for a fault of the sender, and the replica would go
+ * on. After a defect it must stop: its work is half done, and could contradict what it has told others.
+ */
+function asDefect(error: unknown): unknown {
+  if (!(error instanceof KvdError)) return error;
+  return new Error(`a fault of this replica: ${error.code}: ${error.message}`, { cause: error });
+}
+
+export function orDefect<Result>(work: () => Result): Result {
+  try {
+    return work();
+  } catch (error) {
+    throw asDefect(error);
+  }
 }

@@ -27,13 +27,14 @@ export class Notices {
 
   /** Called when a configuration may have been chosen. */
   lookAtConfiguration(): void {
-    const latest = this.replica.node.history.latest?.configuration;
+    const { node, ports, tracer } = this.replica;
+    const latest = node.history.latest?.configuration;
     if (!latest || latest === this.knownConfiguration) return;
     this.knownConfiguration = latest;
-    this.replica.ports.transport.setCluster(latest.clusterId, levelOf(latest));
+    ports.transport.setCluster(latest.clusterId, levelOf(latest));
     this.updatePeers();
-    this.replica.ports.listeners?.onCluster?.(latest.clusterId);
-    this.replica.tracer.event('info', 'configuration', { members: latest.members });
+    ports.listeners?.onCluster?.(latest.clusterId);
+    tracer.event('info', 'configuration', { members: latest.members });
     this.changed();
   }
 
@@ -61,20 +62,20 @@ export class Notices {
   }
 
   private lookAtLeader(): void {
-    const { isLeading, leader } = this.replica.node;
+    const { node, membership, requests, tracer, steps } = this.replica;
+    const { isLeading, leader } = node;
     if (!isLeading && this.wasLeading) {
-      this.replica.membership.retire();
-      this.replica.requests.onLeadershipEnded();
+      membership.retire();
+      requests.onLeadershipEnded();
     }
     const isSame = isLeading === this.wasLeading && leader === this.knownLeader;
     this.wasLeading = isLeading;
     this.knownLeader = leader;
     if (isSame) return;
-    const { ballot } = this.replica.node.status();
-    this.replica.tracer.event('info', 'leader', { leader, leading: isLeading, ballot });
-    this.replica.steps.onLeader(leader, isLeading, ballot);
+    const { ballot } = node.status();
+    tracer.event('info', 'leader', { leader, leading: isLeading, ballot });
+    steps.onLeader(leader, isLeading, ballot);
     if (leader !== 0) {
-      const { requests } = this.replica;
       if (leader !== this.lastLeader) requests.onForwardsLost(this.lastLeader, 'the leader changed');
       this.lastLeader = leader;
       requests.onLeader();

@@ -6,7 +6,7 @@
  * network. It has no clock, no timer, no randomness and no promise of its own; what takes time completes
  * through ports.
  *
- * The parts find each other through this object (parts.ts). The simulator replaces some of their methods to plant bugs.
+ * Each part gets this object, and says which of it it uses (ground.ts). The simulator replaces some of their methods to plant bugs.
  */
 import {
   type ClusterId,
@@ -36,35 +36,31 @@ import type {
   ReplySink,
   WatchSink,
 } from './api.js';
-import { makeCore } from './core.js';
-import { orDefect } from './defect.js';
-import { Failures } from './failures.js';
+import { makeCore, type Parts } from './parts.js';
+import { Loop, orDefect } from './loop.js';
 import { ClusterClock } from './leadership/cluster-clock.js';
 import { Housekeeper } from './leadership/housekeeper.js';
 import { JournalTrimmer } from './leadership/journal-trimmer.js';
 import { QueueTender } from './leadership/queue-tender.js';
-import { SlowLeader } from './leadership/slow-leader.js';
+import { SlowLeader } from './leadership/leader-health.js';
 import { CatchUp } from './log/catch-up.js';
 import { LogDriver } from './log/log-driver.js';
-import { Loop } from './loop.js';
-import { makeMembership, membershipHostOf } from './membership/make-membership.js';
 import { Levels } from './membership/levels.js';
-import type { Membership } from './membership/membership.js';
+import { Membership } from './membership/membership.js';
 import { Notices } from './notices.js';
 import { Neighbours } from './peers/neighbours.js';
 import { PeerInbox } from './peers/peer-inbox.js';
 import { PeerTraffic } from './peers/peer-traffic.js';
-import type { Parts, ServingRefusal } from './parts.js';
 import type { TransportHandler } from './ports.js';
 import { refusalOfCommand } from './requests/asking.js';
 import { OwnRequests } from './requests/own-requests.js';
 import { RequestServer } from './requests/request-server.js';
 import { Roles } from './roles.js';
-import { Serving } from './serving.js';
+import { Serving, type ServingRefusal } from './serving.js';
 import { StateKeeper } from './state/state-keeper.js';
 import { describeStatus } from './status.js';
 import { Steps } from './steps/steps.js';
-import { Tracer } from './tracer.js';
+import { Tracer } from './ground.js';
 import { WatchHub } from './watches/watch-hub.js';
 import { WatchRights } from './watches/watch-rights.js';
 import { decodePeerFrame } from './wire/peer-codec.js';
@@ -98,7 +94,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   readonly neighbours: Neighbours;
   readonly levels: Levels;
   readonly serving = new Serving(this);
-  readonly failures = new Failures(this);
+  readonly down = new Set<PaxosRole>();
   readonly notices = new Notices(this);
   readonly roles = new Roles(this);
   readonly inbox = new PeerInbox(this);
@@ -134,7 +130,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     readonly ports: ReplicaPorts,
   ) {
     const { log, state, transport, random } = ports;
-    const { founding, level = LEVEL, tickMs, electionTimeoutMs } = options;
+    const { level = LEVEL, tickMs, electionTimeoutMs } = options;
     this.identity = log.recovered.identity;
     const { replicaId } = this.identity;
     this.tracer = new Tracer(ports.trace, replicaId);
@@ -144,18 +140,11 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
       options,
       log.recovered.configurations.at(-1)?.configuration,
     );
-    this.levels = new Levels(
-      level,
-      replicaId,
-      founding ?? [],
-      this.neighbours,
-      () => this.node,
-      (member) => this.membership.levelOfMember(member),
-    );
+    this.levels = new Levels(level, this.identity, this.neighbours, () => this.node);
     this.node = makeCore(this);
     this.driver = new LogDriver(log, {
       onPersisted: (marker, after, persist) => this.loop.onPersisted(marker, after, persist),
-      onLogFailure: (error) => this.failures.onLog(error),
+      onLogFailure: (error) => this.loop.onLogFailure(error),
     });
     this.traffic = new PeerTraffic(this.driver, transport, (peer) =>
       this.levels.isPrompt(peer)
@@ -175,18 +164,10 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     );
     this.trimmer = new JournalTrimmer(state, tickMs, this.own.propose);
     this.tender = new QueueTender(state, ports.nextTime ?? (() => null), this.own.propose);
-    const host = membershipHostOf(this);
-    this.membership = makeMembership(this, host);
-    const heartbeatTicks = this.ticks(options.heartbeatMs);
-    this.slowLeader = new SlowLeader(
-      options.slowLeaderMs,
-      heartbeatTicks,
-      tickMs,
-      host,
-      this.membership,
-      this.tracer,
-    );
-    this.mayBeQuiet = this.ticks(electionTimeoutMs) >= Math.max(QUIET_ELECTION_TICKS, 4 * heartbeatTicks);
+    this.membership = new Membership(this);
+    const { standing } = this.membership;
+    this.slowLeader = new SlowLeader(this, standing);
+    this.mayBeQuiet = standing.electionTicks >= Math.max(QUIET_ELECTION_TICKS, 4 * standing.reportTicks);
     this.keeper = new StateKeeper(this);
     this.catchUp = new CatchUp(log, this.driver, () => this.node.chosenThrough, {
       send: (to, message) => this.loop.answerFetch(to, message),
@@ -202,7 +183,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
       tickMs,
       leaderlessMs,
       askNow: (answer) => this.own.askNow(leaderlessMs, answer),
-      onStateFailure: (error) => this.failures.onRead(error),
+      onStateFailure: (error) => this.keeper.onReadFailure(error),
     });
   }
 
@@ -218,12 +199,6 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     });
     this.steps.tell({ type: 'started' });
     this.loop.drain();
-  }
-
-  /** Tells the owner that something has completed. */
-  progress(): void {
-    this.loop.drain();
-    this.notices.changed();
   }
 
   ticks(ms: number): number {
@@ -243,7 +218,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     this.quietTicks += 1;
     for (const peer of this.ports.transport.arriving()) {
       this.node.step({ type: 'arriving', peer });
-      this.keeper.onArriving(peer);
+      this.keeper.receiver.onArriving(peer);
     }
     this.node.step({ type: 'tick' });
     if (this.node.owesNotice) this.node.step({ type: 'tell-chosen' });
@@ -290,11 +265,11 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   }
 
   refusalOf(needs: readonly Need[], token: TokenId): Refusal | null {
-    return this.requests.refusalOfNeeds(() => needs, token);
+    return this.ports.state.refusalOf(() => needs, token, this.requests.wallMs);
   }
 
   takeTurn(token: TokenId): string | null {
-    return this.requests.takeTurn(token);
+    return this.requests.limits.takeTurn(token);
   }
 
   watch(sink: WatchSink, watchId: number, request: WatchRequest): void {
@@ -402,7 +377,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     this.tracer.event('info', 'replica-stop');
     this.node.step({ type: 'transfer', to: this.membership.standing.successor });
     this.node.killRole('proposer');
-    if (!this.driver.hasFailed) this.keeper.flush();
+    if (!this.driver.hasFailed) this.keeper.applier.flush();
     if (this.neighbours.ids.length > 0) this.lastTicks = this.ticks(LAST_ANSWERS_MS);
     this.watches.endAll(IS_STOPPING.code, IS_STOPPING.message);
     this.loop.drain();
@@ -410,7 +385,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
 
   /** Ends the stop once everything is answered and flushed. */
   finishStop(): void {
-    if (!this.stopping || this.stopped || this.keeper.isFlushing) return;
+    if (!this.stopping || this.stopped || this.keeper.applier.isFlushing) return;
     if (this.requests.unanswered > 0 && this.lastTicks > 0) return;
     this.steps.tell({ type: 'stopped' });
     this.stopped = true;

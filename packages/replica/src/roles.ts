@@ -4,36 +4,36 @@
  */
 import type { PaxosRole } from './api.js';
 import type { Parts } from './parts.js';
+import type { Loop } from './loop.js';
 
 export class Roles {
-  readonly down = new Set<PaxosRole>();
   /** The killed roles that are being built again. */
   private readonly restoring = new Set<PaxosRole>();
 
-  constructor(private readonly replica: Parts) {}
+  constructor(private readonly replica: Parts & { readonly loop: Loop }) {}
 
   kill(role: PaxosRole): void {
-    if (this.down.has(role)) return;
+    if (this.replica.down.has(role)) return;
     const { tracer, steps, node, driver, keeper } = this.replica;
     tracer.event('warn', 'role-killed', { role });
     steps.tell({ type: 'role-killed', role });
-    this.down.add(role);
+    this.replica.down.add(role);
     node.killRole(role);
     driver.dropRole(role);
     if (role === 'learner') keeper.killLearner();
   }
 
   restore(role: PaxosRole): void {
-    if (!this.down.has(role) || this.restoring.has(role)) return;
+    if (!this.replica.down.has(role) || this.restoring.has(role)) return;
     this.restoring.add(role);
-    const { driver, keeper, ports, failures } = this.replica;
+    const { driver, keeper, ports, loop } = this.replica;
     driver.reload((error) => {
       if (error) {
         this.restoring.delete(role);
-        failures.onLog(error);
+        loop.onLogFailure(error);
       }
       // Unless recoverLog() has built the learner meanwhile: its state must not be opened again under it.
-      else if (role === 'learner' && this.down.has(role))
+      else if (role === 'learner' && this.replica.down.has(role))
         keeper.restoreLearner(
           () => ports.log.recovered,
           () => this.restored(role),
@@ -60,7 +60,7 @@ export class Roles {
       keeper.killLearner();
       const restore = (): void => {
         node.poison();
-        this.down.clear();
+        this.replica.down.clear();
         node.step({ type: 'persisted', marker: recovered.marker });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);
         // While the state is distrusted, this replica must not lead.
@@ -75,11 +75,11 @@ export class Roles {
   private restored(role: PaxosRole): void {
     const { keeper, node, ports, tracer, steps, watches } = this.replica;
     this.restoring.delete(role);
-    if (!this.down.delete(role)) return;
+    if (!this.replica.down.delete(role)) return;
     if (role !== 'proposer' || keeper.trouble === '') node.restoreRole(role, ports.log.recovered);
     tracer.event('info', 'role-restored', { role, chosenThrough: node.chosenThrough });
     steps.tell({ type: 'role-restored', role });
     if (role === 'learner') watches.onStateReplaced();
-    this.replica.progress();
+    this.replica.loop.progress();
   }
 }

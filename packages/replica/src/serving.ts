@@ -1,16 +1,23 @@
 /** What this replica can serve at the moment, and why not. */
 import type { Slot } from '@kvd/paxos';
-import type { Parts, ServingRefusal } from './parts.js';
+import type { Ground } from './ground.js';
+import type { StateKeeper } from './state/state-keeper.js';
 
 /** A replica that lacks more slots than this does not keep up: a leader proposes at most alpha slots ahead. */
 const FAR_BEHIND_SLOTS = 1_024;
 /** It keeps up again when it lacks no more than this. */
 const NEAR_SLOTS = 512;
 
+/** Why a replica serves nothing, or not from its state. */
+export interface ServingRefusal {
+  readonly code: 'KVD_STATE_DIVERGED' | 'KVD_UNAVAILABLE';
+  readonly message: string;
+}
+
 export class Serving {
   private wasFarBehind = true;
 
-  constructor(private readonly replica: Parts) {}
+  constructor(private readonly replica: Ground & { readonly keeper: StateKeeper }) {}
 
   tick(): void {
     this.wasFarBehind = this.isFarBehind;
@@ -46,7 +53,7 @@ export class Serving {
     if (this.replica.options.witness) return unavailable('a witness keeps no state');
     // It may never learn one, for instance a founder that was removed while it was away.
     if (!this.replica.node.history.founded) return unavailable('this replica knows no cluster yet');
-    const isDown = this.replica.roles.down.has('learner');
+    const isDown = this.replica.down.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
   }
 
@@ -61,8 +68,8 @@ export class Serving {
 
   /** True if nobody can read the state of this replica, not even an old one. */
   private get isUnreadable(): boolean {
-    const { options, keeper, roles } = this.replica;
-    return (options.witness ?? false) || keeper.trouble !== '' || roles.down.has('learner');
+    const { options, keeper, down } = this.replica;
+    return (options.witness ?? false) || keeper.trouble !== '' || down.has('learner');
   }
 
   /**

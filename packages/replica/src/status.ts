@@ -26,7 +26,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
     incarnation: identity.incarnation,
     ready: isReady(replica, leader),
     ...(catchingUp !== '' && { catchingUp }),
-    down: [...replica.roles.down],
+    down: [...replica.down],
     needsToken: state.rights.enabled,
     pendingRequests: replica.requests.unanswered,
     watches: replica.watches.size,
@@ -122,7 +122,7 @@ function membersOf(replica: Parts, configuration: Configuration | undefined): Re
       incarnation: member.incarnation,
       connected: self || replica.neighbours.with(member) !== undefined,
       chosenThrough: self ? replica.node.chosenThrough : replica.node.peerChosenThrough(member.replicaId),
-      level: replica.membership.levelOfMember(member),
+      level: replica.levels.ofMember(member),
     };
   });
 }

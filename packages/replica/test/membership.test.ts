@@ -1,15 +1,23 @@
 /** What a leader does about the members, and what it does not. The test plays the rest of the replica. */
-import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot } from '@kvd/paxos';
+import type {
+  Configuration,
+  ConfigurationAt,
+  Identity,
+  Member,
+  PaxosNode,
+  ReplicaId,
+  Slot,
+} from '@kvd/paxos';
 import type { MemberChange, MembersReport, Response } from '@kvd/protocol';
-import type { PeerMessage, Report } from '../src/wire/peer-messages.js';
 import { test } from 'tap';
-
+import type { PeerMessage, Report } from '../src/wire/peer-messages.js';
 import { Membership } from '../src/membership/membership.js';
-import type { MembershipHost } from '../src/membership/host.js';
 import { Neighbours } from '../src/peers/neighbours.js';
 import { Pending } from '../src/requests/pending.js';
-import { durableThrough } from '../src/state/durable-through.js';
-import { Tracer } from '../src/tracer.js';
+import { durableThrough } from '../src/state/state-trust.js';
+import { Tracer } from '../src/ground.js';
+import type { MembershipHost } from '../src/membership/standing.js';
+import { Levels } from '../src/membership/levels.js';
 
 const ALPHA = 8;
 const REPORT_TICKS = 2;
@@ -36,17 +44,12 @@ function configurationOf(
 }
 
 /** Replica 1, an established leader, and the reports of the others. */
-class Stage implements MembershipHost {
+class Stage {
   chosenThrough: Slot = 100;
   latest: ConfigurationAt;
   isEstablished = true;
-  readonly identity = identity(1);
-  readonly slowMs = 0;
-  readonly takesWrites = true;
-  readonly isReplaced = (): boolean => false;
   marker = 1;
   isDiskFull = false;
-  readonly cutThrough = 0;
   leader: ReplicaId = 1;
   private rounds = 0;
   readonly proposed: Configuration[] = [];
@@ -65,68 +68,62 @@ class Stage implements MembershipHost {
   /** `level` is what replica 1 understands. The others say theirs when they connect. */
   constructor(configuration: Configuration, readmit: 'auto' | 'manual' = 'auto', level = 0) {
     this.latest = { slot: 1, configuration };
-    this.membership = new Membership(
-      { readmit, witness: false, reportTicks: REPORT_TICKS, electionTicks: ELECTION_TICKS, level },
-      this,
-      this.neighbours,
-      new Tracer({ event: () => undefined }, 1),
-      true,
-    );
+    this.membership = new Membership(this.host(readmit, level));
     for (const { replicaId } of configuration.members) if (replicaId !== 1) this.speaks(identity(replicaId));
   }
 
-  get durableThrough(): Slot {
-    return this.chosenThrough;
-  }
-
-  get proposedThrough(): Slot {
-    return this.chosenThrough;
-  }
-
-  get canPropose(): boolean {
-    return this.isEstablished;
-  }
-
-  get configurations(): Configuration[] {
-    return [this.latest.configuration];
-  }
-
-  get known(): ConfigurationAt[] {
-    return [this.latest];
-  }
-
-  get confirmedRound(): number {
-    return ++this.rounds;
-  }
-
-  propose(next: Configuration): Slot {
-    this.proposed.push(next);
-    return this.chosenThrough + 1;
-  }
-
-  send(to: ReplicaId, message: PeerMessage): void {
-    this.sent.push({ to, message });
-  }
-
-  persistChosenThrough(): void {}
-
-  tryLog(): void {}
-
-  nameOf(): string {
-    return '';
-  }
-
-  handOver(to: ReplicaId | null): void {
-    this.handedTo.push(to);
-    this.isEstablished = false;
-  }
-
-  retry(pending: Pending, why: string): void {
-    pending.fail('KVD_UNAVAILABLE', why);
-  }
-
-  onDismissed(slot: Slot): void {
-    this.dismissed.push(slot);
+  /** What the membership sees of this stage. */
+  private host(readmit: 'auto' | 'manual', level: number): MembershipHost {
+    const live = (getters: Record<string, () => unknown>, rest: object = {}): object =>
+      Object.defineProperties(
+        rest,
+        Object.fromEntries(Object.entries(getters).map(([name, get]) => [name, { get }])),
+      );
+    const chosenThrough = (): Slot => this.chosenThrough;
+    const isEstablished = (): boolean => this.isEstablished;
+    const history = live(
+      { latest: () => this.latest, all: () => [this.latest] },
+      { from: () => [this.latest.configuration], names: () => true },
+    );
+    const node = live(
+      {
+        chosenThrough,
+        proposedThrough: chosenThrough,
+        isEstablished,
+        canPropose: isEstablished,
+        leader: () => this.leader,
+        confirmedRound: () => ++this.rounds,
+      },
+      {
+        history,
+        propose: ({ configuration }: { configuration: Configuration }): Slot => {
+          this.proposed.push(configuration);
+          return this.chosenThrough + 1;
+        },
+        step: (input: { type: string; to: ReplicaId | null }): void => {
+          if (input.type !== 'transfer') return;
+          this.handedTo.push(input.to);
+          this.isEstablished = false;
+        },
+      },
+    );
+    const parts = {
+      identity: identity(1),
+      options: { readmit, heartbeatMs: REPORT_TICKS, electionTimeoutMs: ELECTION_TICKS },
+      ticks: (ms: number) => ms,
+      slowMs: 0,
+      node,
+      neighbours: this.neighbours,
+      levels: new Levels(level, identity(1), this.neighbours, () => node as PaxosNode),
+      tracer: new Tracer({ event: () => undefined }, 1),
+      ports: { log: { recovered: {} }, transport: {}, state: { rights: { nameOf: () => '' } } },
+      driver: live({ marker: () => this.marker }, { takesWrites: true, cutThrough: 0 }),
+      keeper: live({ durableThrough: chosenThrough }),
+      traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
+      requests: { retry: (pending: Pending, why: string) => pending.fail('KVD_UNAVAILABLE', why) },
+      loop: { onFailure: ({ slot }: { slot: Slot }) => this.dismissed.push(slot) },
+    };
+    return live({ isDiskFull: () => this.isDiskFull }, parts) as MembershipHost;
   }
 
   /** The replica is connected, and reports from now on. */

@@ -26,7 +26,7 @@ import type { ReplySink } from '../src/api.js';
 import { CatchUp } from '../src/log/catch-up.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import { SPLIT, StateDigests } from '../src/state/state-digests.js';
-import { ForwardsTaken } from '../src/requests/forwards-taken.js';
+import { ForwardsTaken } from '../src/requests/forwards.js';
 import { Housekeeper } from '../src/leadership/housekeeper.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { LogDriver } from '../src/log/log-driver.js';
@@ -37,8 +37,7 @@ import { Neighbours } from '../src/peers/neighbours.js';
 import { targetsAt } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
 import type { Forward } from '../src/wire/peer-messages.js';
-import type { Parts } from '../src/parts.js';
-import { RequestServer } from '../src/requests/request-server.js';
+import { type RequestHost, RequestServer } from '../src/requests/request-server.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
 import { Steps } from '../src/steps/steps.js';
@@ -541,6 +540,7 @@ function requestsTo(leader: number): {
     node,
     ports: { state: { appliedThrough: 0, rights: { rateOf: () => 0 } } },
     steps: new Steps(1),
+    ticks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
     levels: { whyTooNew: () => '' },
     neighbours: { of: () => [] },
@@ -549,7 +549,7 @@ function requestsTo(leader: number): {
         forwards.push({ id: forwardId, request }) > 0,
     },
   };
-  return { requests: new RequestServer(replica as unknown as Parts, 1), node, forwards };
+  return { requests: new RequestServer(replica as unknown as RequestHost, 1), node, forwards };
 }
 
 test('a request that may have been done is repeated for at most half the life of an Idempotency-Key, also after a sleep', (t) => {
@@ -680,14 +680,7 @@ test('whether tokens are known to all is decided by an established leader, not b
   };
   const judge = (at: Partial<PaxosNode>, request: Request = auth, token = NO_TOKEN): string | null => {
     const node = { history, chosenThrough: 1, isLeading: false, isEstablished: false, leader: 0, ...at };
-    const levels = new Levels(
-      LEVEL,
-      1,
-      [],
-      neighbours,
-      () => node as PaxosNode,
-      () => null,
-    );
+    const levels = new Levels(LEVEL, RECOVERED.identity, neighbours, () => node as PaxosNode);
     return levels.whyTooNew(request, token);
   };
   t.equal(judge({}), '', 'without a leader the request waits for one');

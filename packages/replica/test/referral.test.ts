@@ -1,9 +1,10 @@
 /** Replicas that know no member but a witness, and how it shows them the way to the others. */
 import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot } from '@kvd/paxos';
 import { test } from 'tap';
-import { referralFor, referralIn } from '../src/membership/referral.js';
+import { referralFor, referralIn } from '../src/membership/witness-guard.js';
 import { Neighbours } from '../src/peers/neighbours.js';
 import type { Report } from '../src/wire/peer-messages.js';
+import type { MembershipHost } from '../src/membership/standing.js';
 
 const identity = (replicaId: ReplicaId): Identity => ({ replicaId, incarnation: `${replicaId}`.repeat(32) });
 const voter = (id: ReplicaId): Member => ({ ...identity(id), role: 'voter', address: `h:${id}` });
@@ -34,7 +35,13 @@ const reportOf = (durableThrough: Slot, ...hears: Identity[]): Report => ({
 });
 
 test('a witness tells who the members are, and only those who cannot know', (t) => {
-  const host = { latest: LATEST, durableThrough: 90, chosenThrough: 91, cutThrough: 80 };
+  const witness = (durableThrough: number, cutThrough: number, latest?: ConfigurationAt): MembershipHost =>
+    ({
+      node: { history: { latest }, chosenThrough: 91 },
+      keeper: { durableThrough },
+      driver: { cutThrough },
+    }) as MembershipHost;
+  const host = witness(90, 80, LATEST);
   const { configuration } = LATEST;
   t.strictSame(referralFor(reportOf(5, identity(3)), host), {
     type: 'chosen',
@@ -43,10 +50,10 @@ test('a witness tells who the members are, and only those who cannot know', (t) 
   });
   t.equal(referralFor(reportOf(5, identity(3), identity(5)), host), null, 'replica 5 brings it up to date');
   t.equal(referralFor(reportOf(60, identity(3)), host), null, 'it has the configuration');
-  t.equal(referralFor(reportOf(5, identity(3)), { ...host, cutThrough: 5 }), null, 'the log has the rest');
-  const isNotWritten = { ...host, durableThrough: 59 };
+  t.equal(referralFor(reportOf(5, identity(3)), witness(90, 5, LATEST)), null, 'the log has the rest');
+  const isNotWritten = witness(59, 80, LATEST);
   t.equal(referralFor(reportOf(5, identity(3)), isNotWritten), null, 'only what is durably chosen is told');
-  t.equal(referralFor(reportOf(5), { ...host, latest: undefined }), null, 'the witness knows no cluster');
+  t.equal(referralFor(reportOf(5), witness(90, 80)), null, 'the witness knows no cluster');
   t.end();
 });
 

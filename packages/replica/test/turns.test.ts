@@ -7,7 +7,7 @@ import { refusalOfCommand } from '../src/requests/asking.js';
 import { Batcher } from '../src/requests/batcher.js';
 import { Pending } from '../src/requests/pending.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
-import { TurnQueue } from '../src/requests/turn-queue.js';
+import { TurnQueue } from '../src/requests/turns.js';
 
 const [SMALL, ADMIN] = ['small', 'admin'] as const;
 const SCAN: StateRequest = {

@@ -10,7 +10,9 @@
  * If a disk hangs, nothing is written until another replica leads. Then leadership moves however recently it
  * came.
  */
-import type { ReplicaId } from '@kvd/paxos';
+import { memberOf, type ReplicaId } from '@kvd/paxos';
+import type { Ground } from '../ground.js';
+import type { Standing } from '../membership/standing.js';
 
 export interface PeerHealth {
   /** The id of a voter that could lead. */
@@ -110,4 +112,42 @@ function fastest(peers: readonly PeerHealth[]): { readonly id: ReplicaId; readon
       best = { id, slowMs, lag };
   }
   return best;
+}
+
+/** Gives LeaderHealth what the voters report, and hands over leadership when it says so. */
+export class SlowLeader {
+  private readonly health: LeaderHealth;
+  private ticks = 0;
+
+  constructor(
+    private readonly replica: Ground,
+    private readonly standing: Standing,
+  ) {
+    this.health = new LeaderHealth(replica.options.slowLeaderMs);
+  }
+
+  tick(): void {
+    const { reportTicks } = this.standing;
+    this.ticks += 1;
+    if (this.ticks % reportTicks !== 0) return;
+    const { node, options, tracer } = this.replica;
+    const slowMs = node.isEstablished ? this.replica.slowMs : null;
+    const to = this.health.tick(reportTicks * options.tickMs, slowMs, slowMs === null ? [] : this.peers());
+    if (to === null) return;
+    tracer.event('warn', 'slow-leader', { slowMs, to });
+    node.step({ type: 'transfer', to });
+  }
+
+  private peers(): PeerHealth[] {
+    const { replica, standing } = this;
+    const { configuration } = replica.node.history.latest ?? {};
+    if (!configuration || memberOf(configuration, replica.identity) === undefined) return [];
+    return configuration.members
+      .filter(({ role, replicaId }) => role === 'voter' && replicaId !== standing.self)
+      .map((member) => ({
+        id: member.replicaId,
+        slowMs: standing.isReachable(member) ? (standing.reports.of(member)?.slowMs ?? null) : null,
+        lag: Math.max(0, replica.node.chosenThrough - (standing.durableThrough(member) ?? 0)),
+      }));
+  }
 }

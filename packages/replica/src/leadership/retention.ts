@@ -4,10 +4,10 @@
  */
 import {
   type ClusterMs,
-  DEFAULT_KEEP_MS,
-  DEFAULT_KEEP_REVISIONS,
   DEFAULT_HISTORY_BYTES,
   DEFAULT_HISTORY_MS,
+  DEFAULT_KEEP_MS,
+  DEFAULT_KEEP_REVISIONS,
   HISTORY_LEVEL,
   type Revision,
 } from '@kvd/protocol';

@@ -1,11 +1,14 @@
 /**
  * Turns a requested change into steps from the present configuration, with what each of them survives, or says
- * why it is refused. What it knows of other replicas comes from the Situation.
+ * why it is refused. What it knows of other replicas comes from the Standing.
  */
-import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId } from '@kvd/paxos';
 import {
+  type Configuration,
   following,
+  type Identity,
+  type Member,
   promoted,
+  type ReplicaId,
   survives,
   votersOf,
   whyImpossible,
@@ -13,32 +16,7 @@ import {
   withoutLeaver,
 } from '@kvd/paxos';
 import type { MemberChange, PlanStep, Tolerance } from '@kvd/protocol';
-
-/** A connected replica that the configuration does not name, or names with another incarnation. */
-export interface Stranger {
-  readonly identity: Identity;
-  readonly address: string;
-  /** Is the replica a witness? Null: it has not reported yet. */
-  readonly witness: boolean | null;
-}
-
-export interface Situation {
-  readonly latest: ConfigurationAt;
-  readonly self: ReplicaId;
-  /** Is the replica connected, and does it report? */
-  isReachable(identity: Identity): boolean;
-  /** Why the replica cannot vote now, to follow its name; empty: it can. */
-  whyMute(identity: Identity): string;
-  /** Is the replica a witness? Null: it has not reported yet. */
-  isWitness(identity: Identity): boolean | null;
-  /** Why the replica has not caught up; empty: it has. */
-  whyBehind(identity: Identity): string;
-  strangersOf(id: ReplicaId): readonly Stranger[];
-  /** Why this incarnation may not take the member's place; empty: it may. */
-  whyNotReadmitted(member: Member, stranger: Stranger): string;
-  /** Why this cannot be decided yet; empty: it can. */
-  whyNotYet(stranger: Stranger): string;
-}
+import type { Standing, Stranger } from './standing.js';
 
 export interface Step extends PlanStep {
   readonly configuration: Configuration;
@@ -58,13 +36,13 @@ export type Resolution =
 const nothing = (message: string): Resolution => ({ type: 'nothing', message });
 const refused = (message: string): Resolution => ({ type: 'refused', message });
 
-export function resolve(change: MemberChange, situation: Situation): Resolution {
-  const { configuration } = situation.latest;
+export function resolve(change: MemberChange, standing: Standing): Resolution {
+  const { configuration } = standing.latest;
   const { members } = configuration;
-  if (change.type === 'accept-quorum') return changeQuorum(change.size, situation);
+  if (change.type === 'accept-quorum') return changeQuorum(change.size, standing);
   const member = members.find(({ replicaId }) => replicaId === change.replicaId);
-  if (change.type === 'add') return add(change, member, situation);
-  if (change.type === 'move-leader') return moveLeader(change.replicaId, member, situation);
+  if (change.type === 'add') return add(change, member, standing);
+  if (change.type === 'move-leader') return moveLeader(change.replicaId, member, standing);
   if (member === undefined) {
     const message = `replica ${change.replicaId} is no member`;
     return change.type === 'remove' ? nothing(message) : refused(message);
@@ -72,22 +50,22 @@ export function resolve(change: MemberChange, situation: Situation): Resolution 
   const name = `replica ${member.replicaId}`;
   switch (change.type) {
     case 'remove':
-      return steps(situation, [[`remove ${name}`, withoutLeaver(members, member.replicaId)]]);
+      return steps(standing, [[`remove ${name}`, withoutLeaver(members, member.replicaId)]]);
     case 'promote':
       if (member.role !== 'learner') return nothing(`${name} is a ${member.role} already`);
-      return promote(member, members, situation);
+      return promote(member, members, standing);
     case 'demote':
       if (member.role === 'witness' || member.promoteTo === 'witness')
         return refused(`${name} is a witness, which has no state to serve; it can only be removed`);
       if (member.role === 'learner' && member.promoteTo === undefined)
         return nothing(`${name} is a learner already`);
-      return steps(situation, [[`make ${name} a learner`, withMember(members, asLearner(member))]]);
+      return steps(standing, [[`make ${name} a learner`, withMember(members, asLearner(member))]]);
     case 'readmit':
-      return readmit(member, members, situation);
+      return readmit(member, members, standing);
   }
 }
 
-export function toleranceOf(configuration: Configuration, whyMute: Situation['whyMute']): Tolerance {
+export function toleranceOf(configuration: Configuration, whyMute: Standing['whyMute']): Tolerance {
   const base = survives(configuration);
   const reachable = votersOf(configuration).filter((member) => whyMute(member) === '').length;
   return { ...base, reachable, crashesNow: reachable - Math.max(base.acceptQuorum, base.prepareQuorum) };
@@ -100,19 +78,19 @@ function asLearner({ replicaId, incarnation, address }: Member): Member {
 function add(
   { replicaId, promote: promotes, replaces }: Extract<MemberChange, { type: 'add' }>,
   member: Member | undefined,
-  situation: Situation,
+  standing: Standing,
 ): Resolution {
-  const { members } = situation.latest.configuration;
+  const { members } = standing.latest.configuration;
   const name = `replica ${replicaId}`;
   if (replaces === replicaId) return refused(`${name} cannot replace itself; readmit does that`);
   const leaving = members.some((other) => other.replicaId === replaces);
   if (member !== undefined) {
-    if (member.role === 'learner' && promotes) return promote(member, members, situation, replaces);
-    if (leaving) return steps(situation, [[`remove replica ${replaces}`, withoutLeaver(members, replaces)]]);
+    if (member.role === 'learner' && promotes) return promote(member, members, standing, replaces);
+    if (leaving) return steps(standing, [[`remove replica ${replaces}`, withoutLeaver(members, replaces)]]);
     return nothing(`${name} is a ${member.role} already`);
   }
   if (replaces > 0 && !leaving) return refused(`replica ${replaces}, which it is to replace, is no member`);
-  const [stranger, another] = situation.strangersOf(replicaId);
+  const [stranger, another] = standing.strangersOf(replicaId);
   if (stranger === undefined)
     return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and ask again`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
@@ -120,9 +98,9 @@ function add(
   if (witness === null) return { type: 'later', message: `${name} has not reported yet` };
   if (witness && !promotes) return refused(`${name} was formatted as a witness, and cannot be a learner`);
   const learner: Member = { ...identity, address, role: 'learner' };
-  if (!promotes) return steps(situation, [[`add ${name} as a learner`, withMember(members, learner)]]);
+  if (!promotes) return steps(standing, [[`add ${name} as a learner`, withMember(members, learner)]]);
   const candidate = wishing(learner, witness ? 'witness' : 'voter', replaces);
-  return steps(situation, [
+  return steps(standing, [
     [`add ${name} as a learner`, withMember(members, candidate)],
     [promotionOf(candidate), promoted(members, candidate)],
   ]);
@@ -141,22 +119,22 @@ function promotionOf({ replicaId, promoteTo, replaces }: Member): string {
 function promote(
   member: Member,
   members: readonly Member[],
-  situation: Situation,
+  standing: Standing,
   replaces: ReplicaId = member.replaces ?? 0,
 ): Resolution {
-  const isWitness = situation.isWitness(member);
+  const isWitness = standing.isWitness(member);
   if (isWitness === null)
     return { type: 'later', message: `replica ${member.replicaId} has not reported yet` };
   const candidate = wishing(member, isWitness ? 'witness' : 'voter', replaces);
   const promotion = [promotionOf(candidate), promoted(members, candidate)] as const;
   const wished = member.promoteTo !== undefined && (member.replaces ?? 0) === replaces;
-  if (wished && situation.whyBehind(member) !== '') {
+  if (wished && standing.whyBehind(member) !== '') {
     return nothing(
-      `replica ${member.replicaId} will be a ${member.promoteTo}: ${situation.whyBehind(member)}`,
+      `replica ${member.replicaId} will be a ${member.promoteTo}: ${standing.whyBehind(member)}`,
     );
   }
-  if (wished) return steps(situation, [promotion]);
-  return steps(situation, [
+  if (wished) return steps(standing, [promotion]);
+  return steps(standing, [
     [
       `note that replica ${member.replicaId} is to become a ${candidate.promoteTo}`,
       withMember(members, candidate),
@@ -165,39 +143,39 @@ function promote(
   ]);
 }
 
-function readmit(member: Member, members: readonly Member[], situation: Situation): Resolution {
+function readmit(member: Member, members: readonly Member[], standing: Standing): Resolution {
   const name = `replica ${member.replicaId}`;
-  const [stranger, another] = situation.strangersOf(member.replicaId);
+  const [stranger, another] = standing.strangersOf(member.replicaId);
   if (stranger === undefined)
-    return situation.isReachable(member)
+    return standing.isReachable(member)
       ? nothing(`${name} is connected, and has not lost its disk`)
       : refused(`${name} is not connected`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
-  const reason = situation.whyNotReadmitted(member, stranger);
+  const reason = standing.whyNotReadmitted(member, stranger);
   if (reason !== '') return refused(`${name} is not admitted again: ${reason}`);
-  const notYet = situation.whyNotYet(stranger) || situation.whyBehind(stranger.identity);
+  const notYet = standing.whyNotYet(stranger) || standing.whyBehind(stranger.identity);
   if (notYet !== '') return { type: 'later', message: `${name} is not admitted again: ${notYet}` };
-  return steps(situation, [[`admit ${name} again`, withMember(members, readmitted(member, stranger))]]);
+  return steps(standing, [[`admit ${name} again`, withMember(members, readmitted(member, stranger))]]);
 }
 
 export function readmitted(member: Member, { identity, address }: Stranger): Member {
   return { ...member, incarnation: identity.incarnation, address };
 }
 
-function changeQuorum(size: number, situation: Situation): Resolution {
-  const { configuration } = situation.latest;
+function changeQuorum(size: number, standing: Standing): Resolution {
+  const { configuration } = standing.latest;
   const what = size === 0 ? 'a majority' : `${size}`;
   if (configuration.acceptQuorum === size) return nothing(`the accept quorum is ${what} already`);
-  return steps(situation, [[`make the accept quorum ${what}`, configuration.members, size]]);
+  return steps(standing, [[`make the accept quorum ${what}`, configuration.members, size]]);
 }
 
-function moveLeader(to: ReplicaId, member: Member | undefined, situation: Situation): Resolution {
+function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standing): Resolution {
   if (to === 0) return { type: 'hand-over', to };
   if (member?.role !== 'voter') return refused(`replica ${to} is no voter`);
-  if (to === situation.self) return nothing(`replica ${to} leads already`);
-  const mute = situation.whyMute(member);
+  if (to === standing.self) return nothing(`replica ${to} leads already`);
+  const mute = standing.whyMute(member);
   if (mute !== '') return refused(`replica ${to} ${mute}`);
-  const behind = situation.whyBehind(member);
+  const behind = standing.whyBehind(member);
   if (behind !== '') return { type: 'later', message: `replica ${to} has not caught up: ${behind}` };
   return { type: 'hand-over', to };
 }
@@ -205,19 +183,19 @@ function moveLeader(to: ReplicaId, member: Member | undefined, situation: Situat
 type Draft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
 
 /** Each step builds on the one before. The slots that they name in `replaces` are not known yet. */
-function steps(situation: Situation, drafts: readonly Draft[]): Resolution {
+function steps(standing: Standing, drafts: readonly Draft[]): Resolution {
   const result: Step[] = [];
-  let before = situation.latest;
+  let before = standing.latest;
   for (const [what, members, acceptQuorum] of drafts) {
     const configuration = following(before, members, acceptQuorum);
-    result.push(judge(what, before.configuration, configuration, situation));
+    result.push(judge(what, before.configuration, configuration, standing));
     before = { slot: before.slot, configuration };
   }
   return { type: 'steps', steps: result };
 }
 
-function judge(what: string, before: Configuration, after: Configuration, situation: Situation): Step {
-  const whyMute = (identity: Identity): string => situation.whyMute(identity);
+function judge(what: string, before: Configuration, after: Configuration, standing: Standing): Step {
+  const whyMute = (identity: Identity): string => standing.whyMute(identity);
   const now = toleranceOf(before, whyMute);
   const then = toleranceOf(after, whyMute);
   const impossible = whyImpossible(after);
@@ -234,9 +212,9 @@ function judge(what: string, before: Configuration, after: Configuration, situat
   const warnings = after.members
     .filter((member) => member.role !== 'learner')
     .flatMap((member) => {
-      const mute = situation.whyMute(member);
+      const mute = standing.whyMute(member);
       if (mute !== '') return [`replica ${member.replicaId} ${mute}`];
-      const behind = situation.whyBehind(member);
+      const behind = standing.whyBehind(member);
       return behind === '' ? [] : [`replica ${member.replicaId} lags: ${behind}`];
     });
   return {

@@ -1,5 +1,5 @@
 /** What may be in the log: what every member understands (PROTOCOL.md, "Levels"). */
-import { levelOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
+import { type Identity, levelOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {
   levelOfRequest,
   NO_TOKEN,
@@ -9,18 +9,22 @@ import {
   TOKENS_LEVEL,
 } from '@kvd/protocol';
 import type { Neighbours } from '../peers/neighbours.js';
+import type { FoundingReplica } from '../api.js';
 
 export class Levels {
   constructor(
     /** The level that this replica understands. */
     readonly own: number,
-    private readonly self: ReplicaId,
-    private readonly founding: readonly { readonly id: ReplicaId }[],
+    private readonly self: Identity,
     private readonly neighbours: Neighbours,
     private readonly node: () => PaxosNode,
-    /** Null: the member is away. */
-    private readonly levelOfMember: (member: Member) => number | null,
   ) {}
+
+  /** The level that the member understands; null: it is away. */
+  ofMember(member: Member): number | null {
+    if (member.incarnation === this.self.incarnation) return this.own;
+    return this.neighbours.with(member)?.level ?? null;
+  }
 
   /**
    * The level of what may be proposed in the next slot. It never falls, so that holds for all later slots
@@ -32,8 +36,8 @@ export class Levels {
   }
 
   /** The level that all founding members understand; 0 while one of them is not connected. */
-  get ofFounders(): number {
-    const others = this.founding.filter(({ id }) => id !== this.self);
+  ofFounders(founding: readonly FoundingReplica[]): number {
+    const others = founding.filter(({ id }) => id !== this.self.replicaId);
     const levels = others.map(({ id }) => Math.min(...this.neighbours.of(id).map(({ level }) => level)));
     return levels.every(Number.isFinite) ? Math.min(this.own, ...levels) : 0;
   }
@@ -67,7 +71,7 @@ export class Levels {
     if (isLeading && !isEstablished) return null;
     if (needed <= this.present || (!isLeading && this.isKnownTo(leader, needed))) return '';
     const members = history.latest?.configuration.members ?? [];
-    const older = members.filter((member) => (this.levelOfMember(member) ?? 0) < needed);
+    const older = members.filter((member) => (this.ofMember(member) ?? 0) < needed);
     const who = older.map(({ replicaId }) => replicaId).join(', ') || 'some until a moment ago';
     const names = older.length === 1 ? `replica ${who} runs` : `replicas ${who} run`;
     return (

@@ -6,38 +6,36 @@
  *
  * This file decides when a change is wise. That changes are safe at any time is ensured by the core. (S11)
  */
-import type {
-  ChosenEntry,
-  Configuration,
-  ConfigurationAt,
-  Identity,
-  Incarnation,
-  Member,
-  ReplicaId,
-  Slot,
-} from '@kvd/paxos';
 import {
+  type ChosenEntry,
+  compareBallots,
+  type Configuration,
+  type ConfigurationAt,
   following,
+  type Identity,
+  type Incarnation,
   isPhase1Quorum,
   levelOf,
+  type Member,
   memberOf,
+  type PaxosNode,
   promoted,
+  type ReplicaId,
   sameConfiguration,
+  type Slot,
   votersOf,
   whyImpossible,
   withMember,
+  ZERO_BALLOT,
 } from '@kvd/paxos';
 import type { MembersQuery } from '@kvd/protocol';
 import type { Dismissed, Report } from '../wire/peer-messages.js';
-import type { Neighbours } from '../peers/neighbours.js';
 import type { Pending } from '../requests/pending.js';
-import type { Tracer } from '../tracer.js';
-import { type Resolution, readmitted, resolve } from './changes.js';
-import type { MembershipHost, MembershipOptions } from './host.js';
-import { referralFor, referralIn } from './referral.js';
-import { Standing } from './standing.js';
+import type { Tracer } from '../ground.js';
+import { readmitted, type Resolution, resolve } from './changes.js';
+import { referralFor, referralIn, WitnessGuard } from './witness-guard.js';
+import { type MembershipHost, Standing } from './standing.js';
 import { surveyOf } from './survey.js';
-import { WitnessGuard } from './witness-guard.js';
 
 /** A step that has to wait is traced once in this many reports. */
 const SAY_EVERY = 50;
@@ -68,16 +66,19 @@ export class Membership {
   /** The marker of the last report that went to everybody. */
   private markerToldAll = 0;
 
-  constructor(
-    private readonly options: MembershipOptions,
-    private readonly host: MembershipHost,
-    private readonly neighbours: Neighbours,
-    private readonly tracer: Tracer,
-    /** Did any known configuration ever name this incarnation? */
-    private wasNamed: boolean,
-  ) {
-    this.standing = new Standing(options, host, neighbours);
-    this.guard = new WitnessGuard(options, host, this.standing);
+  /** Did any known configuration ever name this incarnation? */
+  private wasNamed: boolean;
+  private readonly node: PaxosNode;
+  private readonly tracer: Tracer;
+
+  constructor(private readonly host: MembershipHost) {
+    this.node = host.node;
+    this.tracer = host.tracer;
+    this.standing = new Standing(host);
+    this.guard = new WitnessGuard(this.node, this.standing);
+    // A replica that was never named was asked for no promise.
+    const { promised } = host.ports.log.recovered;
+    this.wasNamed = this.node.history.names(host.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /** With a witness, no log is cut above this slot. (W1) */
@@ -91,14 +92,14 @@ export class Membership {
   }
 
   tick(): void {
-    const { host, options } = this;
+    const { node, identity } = this.host;
     this.ticks += 1;
     this.guard.tick();
-    this.wasNamed ||= host.known.some(({ configuration }) => memberOf(configuration, host.identity));
+    this.wasNamed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
     this.standing.tick();
     this.lead();
     this.ticksSinceReport += 1;
-    if (this.ticksSinceReport > options.reportTicks) this.report();
+    if (this.ticksSinceReport > this.standing.reportTicks) this.report();
   }
 
   /**
@@ -106,7 +107,7 @@ export class Membership {
    * up a process on its own.
    */
   onHeartbeat(): void {
-    if (this.ticksSinceReport >= this.options.reportTicks - 1) this.report();
+    if (this.ticksSinceReport >= this.standing.reportTicks - 1) this.report();
   }
 
   onReport(from: Identity, report: Report): void {
@@ -114,9 +115,9 @@ export class Membership {
     reports.on(from, report);
     // The sender was an established leader. What it saw on all disks is still there, whichever replica leads now.
     this.guard.hear({ through: report.heldThrough, slot: report.heldSlot });
-    if (this.host.isEstablished) reports.setTargets(this.host.chosenThrough);
-    const referral = this.options.witness ? referralFor(report, this.host) : null;
-    if (referral !== null) this.host.send(from.replicaId, referral);
+    if (this.node.isEstablished) reports.setTargets(this.node.chosenThrough);
+    const referral = this.host.options.witness ? referralFor(report, this.host) : null;
+    if (referral !== null) this.host.traffic.send(from.replicaId, referral);
   }
 
   /**
@@ -124,8 +125,8 @@ export class Membership {
    * name new members to dial.
    */
   onChosen(entries: readonly ChosenEntry[]): boolean {
-    const referral = referralIn(entries, this.host.chosenThrough);
-    return referral !== null && this.neighbours.onReferral(referral);
+    const referral = referralIn(entries, this.node.chosenThrough);
+    return referral !== null && this.host.neighbours.onReferral(referral);
   }
 
   /**
@@ -135,8 +136,8 @@ export class Membership {
    */
   onConnected(from: Identity): void {
     this.standing.reports.onConnected(from);
-    this.introducedTick = this.ticks + this.options.electionTicks;
-    this.ticksSinceReport = this.options.reportTicks;
+    this.introducedTick = this.ticks + this.standing.electionTicks;
+    this.ticksSinceReport = this.standing.reportTicks;
   }
 
   /** The state or the log was lost, or is there again. The leader must not rely on our last report. */
@@ -145,13 +146,15 @@ export class Membership {
   }
 
   onDismissed({ slot, incarnation }: Dismissed): void {
-    const { latest, identity, chosenThrough } = this.host;
+    const { identity } = this.host;
+    const { chosenThrough, history } = this.node;
+    const { latest } = history;
     const isNamed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
     // The sender may not know something that we still have to learn: that the configuration names us again.
     const knowsAll = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
     if (incarnation !== identity.incarnation || !this.wasNamed || isNamed || !knowsAll) return;
     this.tracer.event('warn', 'removed', { slot });
-    this.host.onDismissed(slot);
+    this.host.loop.onFailure({ kind: 'removed', slot });
   }
 
   /** A request about members reached the leader. */
@@ -169,7 +172,7 @@ export class Membership {
     const { proposed } = this;
     if (proposed === null || slot < proposed.slot) return;
     this.proposed = null;
-    const { latest } = this.host;
+    const { latest } = this.node.history;
     const taken =
       latest?.slot === proposed.slot && sameConfiguration(latest.configuration, proposed.configuration);
     this.tracer.event('info', taken ? 'members-changed' : 'members-change-overtaken', {
@@ -177,7 +180,7 @@ export class Membership {
     });
     if (proposed.asked === null) return;
     if (taken) this.reply(proposed.asked, null, 'chosen');
-    else this.host.retry(proposed.asked, 'another configuration was chosen first');
+    else this.host.requests.retry(proposed.asked, 'another configuration was chosen first');
   }
 
   /** What `kvctl member list` says about a member that is not as it should be. */
@@ -187,35 +190,35 @@ export class Membership {
 
   /** Is the latest change done? Then the replicas that left may stop. */
   get isDone(): boolean {
-    const { latest } = this.host;
+    const { latest } = this.node.history;
     return latest !== undefined && (latest.configuration.replaces === 0 || this.doneSlot === latest.slot);
   }
 
   get isInForce(): boolean {
-    const { latest, chosenThrough } = this.host;
+    const { latest } = this.node.history;
     if (!latest) return false;
     const { configuration, slot } = latest;
-    return configuration.replaces === 0 || chosenThrough + 1 >= slot + configuration.alpha;
+    return configuration.replaces === 0 || this.node.chosenThrough + 1 >= slot + configuration.alpha;
   }
 
   // The leader
 
   private lead(): void {
-    const { host, options } = this;
-    if (!host.isEstablished) {
+    const { node } = this;
+    if (!node.isEstablished) {
       if (this.standing.ledTicks > 0) this.retire();
       return;
     }
-    const isDue = this.ticks % options.reportTicks === 0;
+    const isDue = this.ticks % this.standing.reportTicks === 0;
     this.standing.lead(isDue);
     this.guard.update(this.proposed?.configuration ?? null);
     this.updateDone();
     if (!isDue) return;
-    if (host.confirmedRound > this.dismissalRound) this.dismiss();
-    this.dismissalRound = host.confirmedRound;
-    if (this.proposed !== null || !this.isDone || !host.canPropose) return;
+    if (node.confirmedRound > this.dismissalRound) this.dismiss();
+    this.dismissalRound = node.confirmedRound;
+    if (this.proposed !== null || !this.isDone || !node.canPropose) return;
     // Leadership may have been handed over.
-    if (!this.serveAsked() && host.canPropose) this.actAlone();
+    if (!this.serveAsked() && node.canPropose) this.actAlone();
   }
 
   /** The leadership is over. */
@@ -229,11 +232,11 @@ export class Membership {
     ];
     this.proposed = null;
     this.asked = [];
-    for (const pending of asked) this.host.retry(pending, 'no longer the leader');
+    for (const pending of asked) this.host.requests.retry(pending, 'no longer the leader');
   }
 
   private updateDone(): void {
-    const { latest } = this.host;
+    const { latest } = this.node.history;
     if (!latest || this.isDone || !this.isInForce) return;
     const through = latest.slot + latest.configuration.alpha - 1;
     const votes = new Map<ReplicaId, Incarnation>();
@@ -248,16 +251,16 @@ export class Membership {
 
   /** Tells connected replicas that are no members any more to stop. */
   private dismiss(): void {
-    const { latest } = this.host;
+    const { latest } = this.node.history;
     if (!latest || !this.isDone) return;
-    for (const { identity } of this.neighbours.strangers(latest.configuration)) {
+    for (const { identity } of this.host.neighbours.strangers(latest.configuration)) {
       const successor = latest.configuration.members.find(
         ({ replicaId }) => replicaId === identity.replicaId,
       );
       // This may be the member itself, after the loss of its disk. While the incarnation that the
       // configuration names is away, this one may be admitted again, so it is not dismissed.
       if (successor && !this.standing.isReachable(successor)) continue;
-      this.host.send(identity.replicaId, {
+      this.host.traffic.send(identity.replicaId, {
         type: 'dismissed',
         slot: latest.slot,
         incarnation: identity.incarnation,
@@ -271,10 +274,7 @@ export class Membership {
     const first = this.asked.shift();
     if (!first || first.query.change === null) return false;
     const { pending, query } = first;
-    const resolution = resolve(
-      query.change as NonNullable<MembersQuery['change']>,
-      this.standing.situation(),
-    );
+    const resolution = resolve(first.query.change, this.standing);
     const refusal = refusalOf(resolution, query.force);
     // A leader that has only just begun may not have heard from everybody yet.
     const isLater = resolution.type === 'later' || (refusal !== '' && this.standing.hasJustBegun);
@@ -299,12 +299,12 @@ export class Membership {
       null,
       to === 0 ? 'leadership is handed over' : `leadership is handed to replica ${to}`,
     );
-    this.host.handOver(to === 0 ? this.standing.successor : to);
+    this.node.step({ type: 'transfer', to: to === 0 ? this.standing.successor : to });
   }
 
   /** Takes one step that needs no request. */
   private actAlone(): void {
-    const { latest } = this.host;
+    const { latest } = this.node.history;
     if (!latest) return;
     const { members } = latest.configuration;
     this.notes.clear();
@@ -326,20 +326,14 @@ export class Membership {
    */
   private raiseLevel(latest: ConfigurationAt): void {
     const { members } = latest.configuration;
-    const levels = members.map((member) => this.levelOfMember(member));
+    const levels = members.map((member) => this.host.levels.ofMember(member));
     const present = levelOf(latest.configuration);
     for (const [i, { replicaId }] of members.entries())
-      if ((levels[i] ?? this.options.level) < this.options.level)
+      if ((levels[i] ?? this.host.levels.own) < this.host.levels.own)
         this.refuse(replicaId, `runs an older version: the cluster stays at level ${present}`);
     const level = Math.min(...levels.map((each) => each ?? 0));
     if (level <= present) return;
     this.propose(following(latest, members, undefined, level), `raise the level to ${level}`, null);
-  }
-
-  /** The level of the log that the member understands; null: it is away. */
-  levelOfMember(member: Member): number | null {
-    if (member.incarnation === this.host.identity.incarnation) return this.options.level;
-    return this.neighbours.with(member)?.level ?? null;
   }
 
   private readmit(member: Member, members: readonly Member[]): boolean {
@@ -351,7 +345,7 @@ export class Membership {
       this.standing.whyNotReadmitted(member, stranger) ||
       this.standing.whyNotYet(stranger) ||
       this.standing.whyBehind(stranger.identity) ||
-      (this.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
+      (this.host.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
     if (reason !== '')
       return this.refuse(member.replicaId, `lost its disk and is not admitted again yet: ${reason}`);
     return this.proposeAlone(
@@ -375,7 +369,7 @@ export class Membership {
 
   /** The member has a new address. It may be the leader itself. */
   private move(member: Member, members: readonly Member[]): boolean {
-    const { neighbours } = this;
+    const { neighbours } = this.host;
     const isSelf = member.incarnation === this.host.identity.incarnation;
     const address = isSelf ? neighbours.addressOf(member) : neighbours.with(member)?.address;
     if (address === undefined || address === member.address || this.standing.hasJustBegun) return false;
@@ -384,7 +378,7 @@ export class Membership {
   }
 
   private proposeAlone(members: readonly Member[], what: string): boolean {
-    const { latest } = this.host;
+    const { latest } = this.node.history;
     if (!latest) return false;
     const next = following(latest, members);
     const reason = whyImpossible(next);
@@ -394,7 +388,7 @@ export class Membership {
 
   private refuse(id: ReplicaId, reason: string): false {
     this.notes.set(id, reason);
-    if ((this.ticks / this.options.reportTicks) % SAY_EVERY === 0)
+    if ((this.ticks / this.standing.reportTicks) % SAY_EVERY === 0)
       this.tracer.event('warn', 'member-waits', { member: id, reason });
     return false;
   }
@@ -408,7 +402,7 @@ export class Membership {
       return false;
     }
     this.guard.endQuiet();
-    const slot = this.host.propose(configuration);
+    const slot = this.node.propose({ type: 'configuration', configuration });
     this.proposed = { slot, configuration, asked };
     if (asked) asked.entered = true;
     const { members } = configuration;
@@ -421,7 +415,7 @@ export class Membership {
    * token.
    */
   private askedBy(asked: Pending | null): { readonly by?: string } {
-    const by = asked === null ? '' : this.host.nameOf(asked.token);
+    const by = asked === null ? '' : this.host.ports.state.rights.nameOf(asked.token);
     return by === '' ? {} : { by };
   }
 
@@ -434,36 +428,37 @@ export class Membership {
    * Why it matters: when the leader is gone, only they can notice that a directory was rolled back. (S5)
    */
   private report(): void {
-    const { host, neighbours, options } = this;
+    const { host, node } = this;
+    const { driver, keeper, neighbours, options } = host;
     this.ticksSinceReport = 0;
-    if (!host.takesWrites) host.tryLog();
-    else if (host.durableThrough < host.chosenThrough) host.persistChosenThrough();
-    const leads = host.leader === host.identity.replicaId;
+    if (!driver.takesWrites) node.step({ type: 'try-log' });
+    else if (keeper.durableThrough < node.chosenThrough) node.step({ type: 'persist-chosen-through' });
+    const leads = node.leader === host.identity.replicaId;
     const report: Report = {
       type: 'report',
-      durableThrough: host.durableThrough,
-      heldThrough: host.isEstablished ? this.heldThrough : 0,
-      heldSlot: host.latest?.slot ?? 0,
-      slowMs: host.takesWrites && !host.isDiskFull ? Math.round(host.slowMs) : null,
-      witness: options.witness,
+      durableThrough: keeper.durableThrough,
+      heldThrough: node.isEstablished ? this.heldThrough : 0,
+      heldSlot: node.history.latest?.slot ?? 0,
+      slowMs: driver.takesWrites && !host.isDiskFull ? Math.round(host.slowMs) : null,
+      witness: options.witness ?? false,
       hears: neighbours.all.map(({ identity }) => identity),
     };
     this.reportsToLeader += 1;
-    const isDue = this.reportsToLeader >= TO_ALL_EVERY && host.marker !== this.markerToldAll;
-    const toAll = leads || host.leader === 0 || this.ticks <= this.introducedTick || isDue;
-    for (const id of toAll ? neighbours.ids : [host.leader]) host.send(id, report);
+    const isDue = this.reportsToLeader >= TO_ALL_EVERY && driver.marker !== this.markerToldAll;
+    const toAll = leads || node.leader === 0 || this.ticks <= this.introducedTick || isDue;
+    for (const id of toAll ? neighbours.ids : [node.leader]) host.traffic.send(id, report);
     if (!toAll) return;
     this.reportsToLeader = 0;
-    this.markerToldAll = host.marker;
+    this.markerToldAll = driver.marker;
   }
 
   private answer(pending: Pending, query: MembersQuery): void {
-    if (!this.host.latest || !this.host.isEstablished) {
+    if (!this.node.history.latest || !this.node.isEstablished) {
       pending.fail('KVD_UNAVAILABLE', 'the leader was only just elected; try again');
       return;
     }
     if (query.change === null) return this.reply(pending, null, '');
-    const resolution = resolve(query.change, this.standing.situation());
+    const resolution = resolve(query.change, this.standing);
     if (resolution.type === 'refused' || resolution.type === 'later')
       pending.fail('KVD_MEMBERS_REFUSED', resolution.message);
     else this.reply(pending, resolution, resolution.type === 'nothing' ? resolution.message : '');
@@ -473,7 +468,7 @@ export class Membership {
     const steps = resolution?.type === 'steps' ? resolution.steps : [];
     pending.reply({
       type: 'members',
-      report: surveyOf(this, this.host, this.neighbours, steps, message, this.options.readmit),
+      report: surveyOf(this, this.host, steps, message),
     });
   }
 }

@@ -2,46 +2,75 @@
  * What this replica knows of the others: which are there, how far each disk goes, which have caught up, and which
  * lost their disks.
  */
-import type { Identity, Member, ReplicaId, Slot } from '@kvd/paxos';
-import type { Neighbours } from '../peers/neighbours.js';
-import type { Situation, Stranger } from './changes.js';
-import type { MembershipHost, MembershipOptions } from './host.js';
-import { Reports } from './reports.js';
+import type {
+  Configuration,
+  ConfigurationAt,
+  Identity,
+  Incarnation,
+  Member,
+  PaxosNode,
+  ReplicaId,
+  Slot,
+} from '@kvd/paxos';
+import type { Ground } from '../ground.js';
+import type { ReplicaFailure } from '../api.js';
+import type { Pending } from '../requests/pending.js';
+import type { Report } from '../wire/peer-messages.js';
 
 /** A replica follows if it holds what was chosen this many reports ago. */
 const REPORTS_BACK = 5;
 
+/** What the membership uses of its replica. */
+export interface MembershipHost extends Ground {
+  /** Through this slot the replica has every chosen value on its disk. */
+  readonly keeper: { readonly durableThrough: Slot };
+  /** Asks for a request again, here or at the next leader. */
+  readonly requests: { retry(pending: Pending, why: string): void };
+  readonly loop: { onFailure(failure: ReplicaFailure): void };
+}
+
+/** A connected replica that the configuration does not name, or names with another incarnation. */
+export interface Stranger {
+  readonly identity: Identity;
+  readonly address: string;
+  /** Is the replica a witness? Null: it has not reported yet. */
+  readonly witness: boolean | null;
+}
+
 export class Standing {
+  /** Ticks between two reports. */
+  readonly reportTicks: number;
+  readonly electionTicks: number;
+  private readonly node: PaxosNode;
   readonly reports: Reports;
   /** Ticks for which this replica has been an established leader. */
   ledTicks = 0;
   /** chosenThrough at the last few reports. */
   private recentlyChosen: Slot[] = [];
 
-  constructor(
-    private readonly options: MembershipOptions,
-    private readonly host: MembershipHost,
-    private readonly neighbours: Neighbours,
-  ) {
-    this.reports = new Reports(options.reportTicks * 4);
+  constructor(private readonly host: MembershipHost) {
+    this.node = host.node;
+    this.reportTicks = host.ticks(host.options.heartbeatMs);
+    this.electionTicks = host.ticks(host.options.electionTimeoutMs);
+    this.reports = new Reports(this.reportTicks * 4);
   }
 
   tick(): void {
     this.reports.tick();
-    for (const { identity } of this.neighbours.all) this.reports.sees(identity);
+    for (const { identity } of this.host.neighbours.all) this.reports.sees(identity);
   }
 
   /** Called on every tick of an established leader. */
   lead(reportIsDue: boolean): void {
     this.ledTicks += 1;
-    this.reports.setTargets(this.host.chosenThrough);
+    this.reports.setTargets(this.node.chosenThrough);
     if (reportIsDue)
-      this.recentlyChosen = [...this.recentlyChosen.slice(1 - REPORTS_BACK), this.host.chosenThrough];
+      this.recentlyChosen = [...this.recentlyChosen.slice(1 - REPORTS_BACK), this.node.chosenThrough];
   }
 
   /** Is the leadership so new that some replicas may not have connected and reported yet? */
   get hasJustBegun(): boolean {
-    return this.ledTicks < 2 * this.options.electionTicks;
+    return this.ledTicks < 2 * this.electionTicks;
   }
 
   retire(): void {
@@ -50,26 +79,27 @@ export class Standing {
     this.reports.dropTargets();
   }
 
-  situation(): Situation {
-    const { latest, identity } = this.host;
+  /** The latest configuration. To be asked only of a replica that has one. */
+  get latest(): ConfigurationAt {
+    const { latest } = this.node.history;
     if (!latest) throw new Error('asked about members before there are any');
-    return {
-      latest,
-      self: identity.replicaId,
-      isReachable: (member) => this.isReachable(member),
-      whyMute: (member) => this.whyMute(member),
-      isWitness: (member) => this.isWitness(member),
-      whyBehind: (member) => this.whyBehind(member),
-      strangersOf: (id) => this.strangersOf(id),
-      whyNotReadmitted: (member, stranger) => this.whyNotReadmitted(member, stranger),
-      whyNotYet: (stranger) => this.whyNotYet(stranger),
-    };
+    return latest;
+  }
+
+  get self(): ReplicaId {
+    return this.host.identity.replicaId;
+  }
+
+  /** The configurations that govern the slots from the next one on, ascending. */
+  get configurations(): readonly Configuration[] {
+    return this.node.history.from(this.node.chosenThrough + 1);
   }
 
   private isSelf({ incarnation }: Identity): boolean {
     return incarnation === this.host.identity.incarnation;
   }
 
+  /** Is the replica connected, and does it report? */
   isReachable(identity: Identity): boolean {
     return this.isSelf(identity) || (this.isConnected(identity) && this.reports.of(identity) !== null);
   }
@@ -77,22 +107,22 @@ export class Standing {
   /** Why the replica cannot vote now; empty: it can. */
   whyMute(identity: Identity): string {
     if (!this.isReachable(identity)) {
-      const isReplaced = this.host.isReplaced(identity.replicaId);
+      const isReplaced = this.host.ports.transport.isReplaced?.(identity.replicaId);
       return `cannot be reached${isReplaced ? ': another cluster answered at its address, and its log says why' : ''}`;
     }
     const takesWrites = this.isSelf(identity)
-      ? this.host.takesWrites && !this.host.isDiskFull
+      ? this.host.driver.takesWrites && !this.host.isDiskFull
       : this.reports.of(identity)?.slowMs !== null;
     return takesWrites ? '' : 'cannot vote: its log takes no writes';
   }
 
   /** Is the replica connected? It may not have reported yet. */
   isConnected(identity: Identity): boolean {
-    return this.isSelf(identity) || this.neighbours.with(identity) !== undefined;
+    return this.isSelf(identity) || this.host.neighbours.with(identity) !== undefined;
   }
 
   durableThrough(identity: Identity): Slot | null {
-    return this.isSelf(identity) ? this.host.durableThrough : this.reports.durableThrough(identity);
+    return this.isSelf(identity) ? this.host.keeper.durableThrough : this.reports.durableThrough(identity);
   }
 
   /**
@@ -104,8 +134,8 @@ export class Standing {
     const durable = this.reports.of(identity)?.durableThrough;
     const target = this.reports.target(identity);
     if (durable === undefined || target === null) return 'it has not reported yet';
-    const wanted = Math.max(target, this.recentlyChosen[0] ?? this.host.chosenThrough);
-    const behind = this.host.chosenThrough - durable;
+    const wanted = Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough);
+    const behind = this.node.chosenThrough - durable;
     return durable >= wanted ? '' : `it catches up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
   }
 
@@ -116,7 +146,7 @@ export class Standing {
   get successor(): ReplicaId | null {
     let best: ReplicaId | null = null;
     let furthest: Slot = -1;
-    for (const member of this.host.latest?.configuration.members ?? []) {
+    for (const member of this.node.history.latest?.configuration.members ?? []) {
       if (member.role !== 'voter' || this.isSelf(member) || this.whyMute(member) !== '') continue;
       const durable = this.durableThrough(member) ?? 0;
       if (durable <= furthest) continue;
@@ -125,13 +155,14 @@ export class Standing {
     return best;
   }
 
+  /** Null: it has not reported yet. */
   isWitness(identity: Identity): boolean | null {
     return this.isSelf(identity) ? false : (this.reports.of(identity)?.witness ?? null);
   }
 
   strangersOf(id: ReplicaId): Stranger[] {
-    return this.neighbours
-      .strangers(this.host.latest?.configuration)
+    return this.host.neighbours
+      .strangers(this.node.history.latest?.configuration)
       .filter(({ identity }) => identity.replicaId === id)
       .map(({ identity, address }) => ({
         identity,
@@ -145,8 +176,7 @@ export class Standing {
    * with the same number, or an old disk beside its successor.
    */
   whyNotReadmitted(member: Member, stranger: Stranger): string {
-    const { reports, options } = this;
-    if (reports.ticksSinceSeen(member) < 2 * options.electionTicks)
+    if (this.reports.ticksSinceSeen(member) < 2 * this.electionTicks)
       return `incarnation ${member.incarnation}, which the configuration names, still answers`;
     if (stranger.witness === null) return '';
     if (stranger.witness !== (member.role === 'witness' || member.promoteTo === 'witness'))
@@ -154,10 +184,105 @@ export class Standing {
     return '';
   }
 
+  /** Why it cannot be decided yet whether the stranger is admitted; empty: it can. */
   whyNotYet({ witness }: Stranger): string {
     if (witness === null) return 'it has not reported yet';
     // A new leader may not have heard yet from the incarnation that is named.
     if (this.hasJustBegun) return 'the leader was only just elected';
     return '';
+  }
+}
+
+interface Heard {
+  readonly identity: Identity;
+  report: Report;
+  atTick: number;
+  /**
+   * The last slot that the leader knew to be chosen when it first heard of this replica; null: this replica
+   * does not lead, or is not established.
+   */
+  target: Slot | null;
+  /** The report may come from before the replica's last restart. */
+  isOld: boolean;
+}
+
+/**
+ * The last report of every replica, and when it was last heard of. From this a leader knows which replicas have
+ * caught up, which are there, and which incarnations are alive. Everything is kept by incarnation: what a lost
+ * disk once held says nothing about the new one.
+ */
+export class Reports {
+  private readonly heard = new Map<Incarnation, Heard>();
+  /** When anybody last heard of an incarnation. */
+  private readonly seen = new Map<Incarnation, number>();
+  private nowTick = 0;
+
+  /** @param freshTicks how long a report counts */
+  constructor(private readonly freshTicks: number) {}
+
+  tick(): void {
+    this.nowTick += 1;
+    for (const [incarnation, { atTick }] of this.heard)
+      if (this.nowTick - atTick > 100 * this.freshTicks) this.heard.delete(incarnation);
+    for (const [incarnation, atTick] of this.seen)
+      if (this.nowTick - atTick > 100 * this.freshTicks) this.seen.delete(incarnation);
+  }
+
+  on(identity: Identity, report: Report): void {
+    const target = this.heard.get(identity.incarnation)?.target ?? null;
+    this.heard.set(identity.incarnation, { identity, report, atTick: this.nowTick, target, isOld: false });
+    this.sees(identity);
+    for (const other of report.hears) this.sees(other);
+  }
+
+  /**
+   * A new connection began, perhaps after a restart, and the restart may have found that the state is lost.
+   * The replica has to report again how far its disk goes.
+   */
+  onConnected({ incarnation }: Identity): void {
+    const heard = this.heard.get(incarnation);
+    if (heard !== undefined) heard.isOld = true;
+  }
+
+  /** Notes that this incarnation is alive. */
+  sees({ incarnation }: Identity): void {
+    this.seen.set(incarnation, this.nowTick);
+  }
+
+  ticksSinceSeen({ incarnation }: Identity): number {
+    return this.nowTick - (this.seen.get(incarnation) ?? Number.NEGATIVE_INFINITY);
+  }
+
+  /** The replica's last report, if it is fresh and not from before a restart; else null. */
+  of(identity: Identity): Report | null {
+    const heard = this.heard.get(identity.incarnation);
+    if (!heard || heard.isOld || heard.identity.replicaId !== identity.replicaId) return null;
+    return this.nowTick - heard.atTick <= this.freshTicks ? heard.report : null;
+  }
+
+  /**
+   * The slot through which the replica's disk holds everything. It does not shrink before a restart. Null: the
+   * replica has not reported since then.
+   */
+  durableThrough({ incarnation }: Identity): Slot | null {
+    const heard = this.heard.get(incarnation);
+    return heard === undefined || heard.isOld ? null : heard.report.durableThrough;
+  }
+
+  /**
+   * Called when this replica is an established leader. Replicas that it hears of from now on have to know what it
+   * knows.
+   */
+  setTargets(chosenThrough: Slot): void {
+    for (const heard of this.heard.values()) heard.target ??= chosenThrough;
+  }
+
+  /** The leadership is over. */
+  dropTargets(): void {
+    for (const heard of this.heard.values()) heard.target = null;
+  }
+
+  target({ incarnation }: Identity): Slot | null {
+    return this.heard.get(incarnation)?.target ?? null;
   }
 }

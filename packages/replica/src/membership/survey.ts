@@ -1,10 +1,8 @@
 /** The leader's report on the members: which there are, how they do, and what the cluster survives. */
 import type { Member, ReplicaId } from '@kvd/paxos';
 import type { MemberReport, MembersReport, PlanStep, WaitingReplica } from '@kvd/protocol';
-import type { Neighbours } from '../peers/neighbours.js';
 import { type Step, toleranceOf } from './changes.js';
-import type { Standing } from './standing.js';
-import type { MembershipHost } from './host.js';
+import type { MembershipHost, Standing } from './standing.js';
 
 /** What the leader tells of the latest change and of the members. */
 export interface Surveyed {
@@ -17,25 +15,22 @@ export interface Surveyed {
 export function surveyOf(
   membership: Surveyed,
   host: MembershipHost,
-  neighbours: Neighbours,
   steps: readonly Step[],
   message: string,
-  readmit: 'auto' | 'manual',
 ): MembersReport {
-  const { latest, chosenThrough } = host;
-  if (!latest) throw new Error('asked about members before there are any');
-  const { slot, configuration } = latest;
+  const { slot, configuration } = membership.standing.latest;
+  const { leader, chosenThrough } = host.node;
   return {
     slot,
     inForce: membership.isInForce,
     done: membership.isDone,
-    leader: host.leader,
+    leader,
     chosenThrough,
     acceptQuorum: configuration.acceptQuorum,
-    readmit,
+    readmit: host.options.readmit ?? 'auto',
     tolerance: toleranceOf(configuration, (identity) => membership.standing.whyMute(identity)),
     members: configuration.members.map((member) => memberReport(member, membership, host)),
-    waiting: waitingOf(membership, host, neighbours),
+    waiting: waitingOf(membership.standing, host),
     steps: steps.map(planned),
     message,
   };
@@ -57,30 +52,30 @@ function memberReport(member: Member, membership: Surveyed, host: MembershipHost
     incarnation,
     promoteTo,
     replaces,
-    leader: id === host.leader,
+    leader: id === host.node.leader,
     reachable,
     durableThrough,
-    lag: durableThrough === null ? null : Math.max(0, host.chosenThrough - durableThrough),
+    lag: durableThrough === null ? null : Math.max(0, host.node.chosenThrough - durableThrough),
     slowMs: isSelf ? Math.round(host.slowMs) : (membership.standing.reports.of(member)?.slowMs ?? null),
     stranger: membership.standing.strangersOf(id)[0]?.identity.incarnation ?? '',
     note: membership.noteOn(id) || membership.standing.whyMute(member),
   };
 }
 
-function waitingOf(membership: Surveyed, host: MembershipHost, neighbours: Neighbours): WaitingReplica[] {
-  const { configuration } = host.latest ?? {};
-  const members = configuration?.members ?? [];
+function waitingOf(standing: Standing, { node, neighbours }: MembershipHost): WaitingReplica[] {
+  const { configuration } = standing.latest;
+  const { members } = configuration;
   return neighbours
     .strangers(configuration)
     .filter(({ identity }) => !members.some(({ replicaId }) => replicaId === identity.replicaId))
     .map(({ identity, address }) => {
-      const report = membership.standing.reports.of(identity);
+      const report = standing.reports.of(identity);
       return {
         id: identity.replicaId,
         incarnation: identity.incarnation,
         address,
         witness: report?.witness ?? false,
-        lag: report === null ? null : Math.max(0, host.chosenThrough - report.durableThrough),
+        lag: report === null ? null : Math.max(0, node.chosenThrough - report.durableThrough),
       };
     });
 }

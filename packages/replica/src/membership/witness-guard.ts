@@ -1,12 +1,20 @@
 /**
  * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). It says through which
  * slot logs may be cut if there is a witness (W1), and when a configuration may be proposed that has, had or
- * gets one (W3).
+ * gets one (W3). Below it is how a witness refers replicas to the other members.
  */
-import type { Configuration, Member, Slot } from '@kvd/paxos';
-import { hasWitness, memberOf } from '@kvd/paxos';
-import type { MembershipHost, MembershipOptions } from './host.js';
-import type { Standing } from './standing.js';
+import {
+  type Chosen,
+  type ChosenEntry,
+  type Configuration,
+  hasWitness,
+  type Member,
+  memberOf,
+  type PaxosNode,
+  type Slot,
+} from '@kvd/paxos';
+import type { MembershipHost, Standing } from './standing.js';
+import type { Report } from '../wire/peer-messages.js';
 
 /** Election time-outs between two pauses in which nothing else is proposed. */
 const QUIET_EVERY = 20;
@@ -33,8 +41,7 @@ export class WitnessGuard {
   private quietAgainTick = 0;
 
   constructor(
-    private readonly options: MembershipOptions,
-    private readonly host: MembershipHost,
+    private readonly node: PaxosNode,
     private readonly standing: Standing,
   ) {}
 
@@ -46,7 +53,7 @@ export class WitnessGuard {
    */
   get heldThrough(): Slot {
     let { through } = this.held;
-    for (const { slot, configuration } of this.host.known)
+    for (const { slot, configuration } of this.node.history.all)
       if (slot > this.held.slot) through = Math.min(through, slot - configuration.alpha);
     return Math.max(0, through);
   }
@@ -67,12 +74,13 @@ export class WitnessGuard {
 
   /** Computes the bound anew. A data voter that never reported holds everything back. (W1) */
   update(proposed: Configuration | null): void {
-    const configurations = [...this.host.configurations, ...(proposed ? [proposed] : [])];
+    const configurations = [...this.standing.configurations, ...(proposed ? [proposed] : [])];
     let held = Number.POSITIVE_INFINITY;
     for (const configuration of configurations)
       for (const member of configuration.members)
         if (member.role === 'voter') held = Math.min(held, this.standing.durableThrough(member) ?? 0);
-    if (held !== Number.POSITIVE_INFINITY) this.hear({ through: held, slot: this.host.latest?.slot ?? 0 });
+    if (held !== Number.POSITIVE_INFINITY)
+      this.hear({ through: held, slot: this.node.history.latest?.slot ?? 0 });
   }
 
   /**
@@ -99,19 +107,19 @@ export class WitnessGuard {
    *   is enough for that.
    */
   hindranceOf(next: Configuration): Hindrance | null {
-    const { host } = this;
-    if (![next, ...host.configurations].some(hasWitness)) return null;
+    const { node, standing } = this;
+    if (![next, ...standing.configurations].some(hasWitness)) return null;
     const margin = Math.floor(next.alpha / 2);
-    const through = Math.max(host.chosenThrough - margin, this.heldThrough);
+    const through = Math.max(node.chosenThrough - margin, this.heldThrough);
     const newcomers = next.members.filter((member) => member.role === 'voter' && !this.boundsCuts(member));
     if (newcomers.length === 0) return null;
     const behind = newcomers.find((member) => (this.standing.durableThrough(member) ?? -1) < through);
-    const crowded = host.proposedThrough + 1 > host.chosenThrough + next.alpha - margin;
+    const crowded = node.proposedThrough + 1 > node.chosenThrough + next.alpha - margin;
     if (!behind && !crowded) return null;
     const passes = behind === undefined || this.standing.isConnected(behind);
     if (passes && this.ticks >= this.quietAgainTick) {
-      this.quietTicks = this.options.electionTicks;
-      this.quietAgainTick = this.ticks + QUIET_EVERY * this.options.electionTicks;
+      this.quietTicks = standing.electionTicks;
+      this.quietAgainTick = this.ticks + QUIET_EVERY * standing.electionTicks;
     }
     const reason = behind
       ? `replica ${behind.replicaId} may lack values that a witness can forget, and ${passes ? 'is catching up' : 'cannot be reached'}`
@@ -121,8 +129,41 @@ export class WitnessGuard {
 
   /** Is the member a data voter beside a witness, in every configuration that is or will be in force? */
   private boundsCuts(member: Member): boolean {
-    return this.host.configurations.every(
+    return this.standing.configurations.every(
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',
     );
   }
+}
+
+// A witness refers replicas to the members that have a state (MEMBERSHIP.md, "Removal"). A replica that
+// comes back after many changes may know no member but a witness, and that cannot bring it up to date.
+
+/**
+ * What a witness answers to a report; null: nothing.
+ *
+ * Rule: the latest configuration, if the reporter lacks it, needs slots that are cut here, and hears no member
+ *   that has a state.
+ * Why safe: it is on our disk as chosen, so anybody may learn it (S4). Whether the reporter was removed, only
+ *   the leader decides.
+ */
+export function referralFor(
+  { hears, durableThrough }: Report,
+  { node, driver, keeper }: MembershipHost,
+): Chosen | null {
+  const { latest } = node.history;
+  if (!latest || latest.slot > keeper.durableThrough) return null;
+  const { slot, configuration } = latest;
+  if (durableThrough >= Math.min(slot, driver.cutThrough)) return null;
+  const heard = new Set(hears.map(({ incarnation }) => incarnation));
+  const { members } = configuration;
+  if (members.some(({ role, incarnation }) => role !== 'witness' && heard.has(incarnation))) return null;
+  const entries = [{ slot, value: { type: 'configuration', configuration } }] as const;
+  return { type: 'chosen', entries, chosenThrough: node.chosenThrough };
+}
+
+/** The configuration that we are referred to; null: none, or our own log has it. */
+export function referralIn(entries: readonly ChosenEntry[], chosenThrough: number): Configuration | null {
+  for (const { slot, value } of entries)
+    if (slot > chosenThrough && value.type === 'configuration') return value.configuration;
+  return null;
 }

@@ -2,13 +2,14 @@
 import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
 import { errorResponse } from '@kvd/protocol';
 import type { Parts } from '../parts.js';
-import { ForwardsTaken } from '../requests/forwards-taken.js';
+import { ForwardsTaken } from '../requests/forwards.js';
 import type { Forward, ForwardAnswer, ForwardAsked, PeerMessage } from '../wire/peer-messages.js';
+import type { Notices } from '../notices.js';
 
 export class PeerInbox {
   readonly forwardsTaken = new ForwardsTaken();
 
-  constructor(private readonly replica: Parts) {}
+  constructor(private readonly replica: Parts & { readonly notices: Notices }) {}
 
   /** @param marker the sender's last durable write, when it sent this */
   take(from: Identity, marker: MarkerNumber, message: PeerMessage): void {

@@ -1,9 +1,10 @@
 /**
  * Carries the token of a request from the client's connection to the log (RIGHTS.md, "How a request says who
- * asks").
+ * asks"), and limits how much each token may ask.
  */
 import {
   encodeCommand,
+  hasRoomFor,
   NO_TOKEN,
   peekCommand,
   type Request,
@@ -12,6 +13,7 @@ import {
   type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
+import type { Outstanding } from './pending.js';
 
 interface BadRequest {
   readonly code: 'KVD_BAD_REQUEST';
@@ -50,4 +52,81 @@ function endsLeases(command: Uint8Array): boolean {
 export function withToken(command: Uint8Array, token: TokenId, level: number): Uint8Array {
   if (token === NO_TOKEN || level < TOKENS_LEVEL) return command;
   return encodeCommand({ type: 'asked', token: sentIdOf(token, level), command });
+}
+
+/** Counts the unanswered requests of one token, and counts them among all. */
+class Share implements Outstanding {
+  /** Requests that may come now. A token that was quiet may ask for a second's worth at once. */
+  left: number;
+  private own = 0;
+
+  constructor(
+    private readonly all: Outstanding,
+    public rate: number,
+  ) {
+    this.left = rate;
+  }
+
+  get count(): number {
+    return this.own;
+  }
+
+  set count(count: number) {
+    this.all.count += count - this.own;
+    this.own = count;
+  }
+}
+
+/**
+ * Bounds what a token may ask of a replica. A token with a rate N may ask N times a second, and have N requests
+ * unanswered. Any other token may have so many unanswered requests that there is room for tokens with few.
+ *
+ * What is passed on counts at the leader, too, so its limit holds for everything that only a leader answers.
+ */
+export class TokenLimits {
+  private readonly shares = new Map<TokenId, Share>();
+
+  constructor(
+    private readonly all: Outstanding,
+    private readonly rateOf: (token: TokenId) => number,
+    private readonly tickMs: number,
+  ) {}
+
+  /** Returns where to count a request of the token, or why it has to wait. `max`: of all unanswered requests. */
+  take(token: TokenId, max: number): Outstanding | string {
+    const rate = token === NO_TOKEN ? 0 : this.rateOf(token);
+    const share = this.shareOf(token, rate);
+    if (!hasRoomFor(share.count, this.all.count, max))
+      return `${this.all.count} requests wait already; try again`;
+    if (rate === 0) return share;
+    if (share.count >= rate) return `this token may have ${rate} requests under way`;
+    return this.takeTurn(token) ?? share;
+  }
+
+  /** Counts a question. Returns why the token has to wait; null: it need not. */
+  takeTurn(token: TokenId): string | null {
+    const rate = token === NO_TOKEN ? 0 : this.rateOf(token);
+    if (rate === 0) return null;
+    const share = this.shareOf(token, rate);
+    if (share.left < 1) return `this token may ask ${rate} times a second`;
+    share.left -= 1;
+    return null;
+  }
+
+  private shareOf(token: TokenId, rate: number): Share {
+    let share = this.shares.get(token);
+    if (share === undefined) {
+      share = new Share(this.all, rate);
+      this.shares.set(token, share);
+    }
+    share.rate = rate;
+    return share;
+  }
+
+  tick(): void {
+    for (const [token, share] of this.shares) {
+      share.left = Math.min(share.rate, share.left + (share.rate * this.tickMs) / 1_000);
+      if (share.left === share.rate && share.count === 0) this.shares.delete(token);
+    }
+  }
 }

@@ -7,7 +7,7 @@ import { type CommandResult, hasRoomFor, Holdings, type TokenId } from '@kvd/pro
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
 import type { Pending } from './pending.js';
-import { TurnQueue } from './turn-queue.js';
+import { TurnQueue } from './turns.js';
 
 interface Proposed {
   readonly ballot: LeaderBallot;

@@ -1,12 +1,13 @@
 /**
  * Requests on their way to the leader. Each waits here for its answer, or until it may have got lost.
  *
- * A request that must not be sent twice waits for its answer until its time is over.
+ * A request that must not be sent twice waits for its answer until its time is over. Below are the other two
+ * stations of such a request: the leader takes it once, and its answer waits for this replica's state.
  */
-import type { ReplicaId } from '@kvd/paxos';
+import type { ReplicaId, Slot } from '@kvd/paxos';
 import { NO_TOKEN, type Request, sentIdOf, TOKENS_LEVEL } from '@kvd/protocol';
-import type { Parts } from '../parts.js';
 import type { Pending } from './pending.js';
+import type { Ground } from '../ground.js';
 
 /** The leader gets this many election time-outs to answer before a request is sent again. */
 const RESEND_ELECTIONS = 4;
@@ -16,15 +17,14 @@ export class Forwards {
   private readonly resendTicks: number;
 
   constructor(
-    private readonly replica: Parts,
+    private readonly replica: Ground,
     /**
      * Begins with a random number. The leader may still answer a request of our last life over the present
      * connection, and that must not be taken for an answer to a new one.
      */
     public nextId: number,
   ) {
-    const { electionTimeoutMs, tickMs } = replica.options;
-    this.resendTicks = Math.max(1, Math.round(electionTimeoutMs / tickMs)) * RESEND_ELECTIONS;
+    this.resendTicks = replica.ticks(replica.options.electionTimeoutMs) * RESEND_ELECTIONS;
   }
 
   /**
@@ -92,5 +92,92 @@ export class Forwards {
 
   clear(): void {
     this.sent.clear();
+  }
+}
+
+/** A replica numbers its forwards one by one, so a repeated one is among the last of them. */
+const REMEMBERED = 1024;
+
+/**
+ * Remembers which requests of other replicas were taken, so that each is taken once.
+ *
+ * Rule: a second delivery of the same frame is dropped, without an answer.
+ * Why: an attempt may have one answer only. The first delivery may be in a slot already when the second is
+ *   refused, because leadership or the state was lost in between. Then "nothing was done" would be said of a
+ *   command that may yet be chosen. (PROTOCOL, "Exactly once")
+ *
+ * Connections of kvd do not repeat frames, but safety must not depend on that.
+ */
+export class ForwardsTaken {
+  /**
+   * For each peer, the last number taken at each place, which is the number modulo REMEMBERED. 0 is no
+   * number.
+   */
+  private readonly byPeer = new Map<ReplicaId, Float64Array>();
+
+  /**
+   * Returns false if this request was taken before. After a restart, a peer begins with another random number.
+   */
+  take(from: ReplicaId, forwardId: number): boolean {
+    let taken = this.byPeer.get(from);
+    if (taken === undefined) {
+      taken = new Float64Array(REMEMBERED);
+      this.byPeer.set(from, taken);
+    }
+    const place = forwardId % REMEMBERED;
+    if (taken[place] === forwardId) return false;
+    taken[place] = forwardId;
+    return true;
+  }
+}
+
+interface ToldAnswer {
+  readonly pending: Pending;
+  /** The leader had applied this slot when it answered. */
+  readonly slot: Slot;
+}
+
+/**
+ * Answers of the leader to requests that this replica passed on. Each waits here until this replica has applied
+ * the slots that it depends on.
+ *
+ * Rule: what a replica tells a client is never newer than its own state.
+ * Why it matters: the client may read here next, without asking the leader, or watch from now on. It would miss its own
+ *   change, or be told of it as if it were new.
+ *
+ * A request whose time ends first is answered with what is known by then. A replica that is far behind, because it joins
+ * or was away, holds nobody up: it answers at once.
+ */
+export class ToldAnswers {
+  /** The answers that wait, by slot, ascending. */
+  private waiting: ToldAnswer[] = [];
+
+  /** @param isApplied false: a read of this replica's state would not show the slot, and will soon */
+  constructor(readonly isApplied: (slot: Slot) => boolean) {}
+
+  /** The request knows its answer, and gives it once the slot is applied. */
+  add(pending: Pending, slot: Slot): void {
+    if (this.isApplied(slot)) {
+      pending.tellKnown();
+      return;
+    }
+    // Nearly always at the end: only a new leader may be behind the one before.
+    const before = this.waiting.findLastIndex((each) => each.slot <= slot);
+    this.waiting.splice(before + 1, 0, { pending, slot });
+  }
+
+  /** Called when slots were applied, or this replica's state cannot be read any more. */
+  pump(): void {
+    const [first] = this.waiting;
+    if (first === undefined || !this.isApplied(first.slot)) return;
+    const next = this.waiting.findIndex(({ slot }) => !this.isApplied(slot));
+    for (const { pending } of this.waiting.splice(0, next < 0 ? this.waiting.length : next))
+      pending.tellKnown();
+  }
+
+  /** Forgets the requests that have been answered since, or that nobody waits for. */
+  sweep(): void {
+    if (this.waiting.some(({ pending }) => pending.answered))
+      this.waiting = this.waiting.filter(({ pending }) => !pending.answered);
   }
 }

@@ -1,14 +1,15 @@
 /** What a replica asks the cluster by itself. */
 import { NO_TOKEN, OWN_TOKEN, type Response } from '@kvd/protocol';
-import type { Parts } from '../parts.js';
 import type { Now } from '../watches/watch-starts.js';
 import type { Pending } from './pending.js';
+import type { Ground } from '../ground.js';
+import type { RequestServer } from './request-server.js';
 
 /** Time limit of the commands that a leader proposes by itself. */
 const COMMAND_MS = 2_000;
 
 export class OwnRequests {
-  constructor(private readonly replica: Parts) {}
+  constructor(private readonly replica: Ground & { readonly requests: RequestServer }) {}
 
   /** Proposes a command of the leader's own. `done` is called when it was carried out or its time is up. */
   readonly propose = (command: Uint8Array, done: (response: Response) => void): void => {

@@ -12,33 +12,40 @@ import {
   type ErrorCode,
   errorResponse,
   KvdError,
-  type Need,
   needsOfRequest,
   NO_TOKEN,
   type Refusal,
   type Request,
   type Response,
-  type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
 import type { Moment, StateMachine } from '../ports.js';
-import type { Parts } from '../parts.js';
-import { withToken } from './asking.js';
+import { TokenLimits, withToken } from './asking.js';
 import { Batcher } from './batcher.js';
-import { Forwards } from './forwards.js';
+import { Forwards, ToldAnswers } from './forwards.js';
 import { JobDesk } from './job-desk.js';
 import { deadlineOf, type Outstanding, Pending } from './pending.js';
 import { StateQueue } from './state-queue.js';
 import { StateReader } from './state-reader.js';
-import { TokenLimits } from './token-limits.js';
-import { ToldAnswers } from './told-answers.js';
 import { Turns } from './turns.js';
+import type { Ground } from '../ground.js';
+import type { Membership } from '../membership/membership.js';
+import type { StateKeeper } from '../state/state-keeper.js';
+import type { Serving } from '../serving.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 const SWEEP_TICKS = 5;
 /** How many requests may be unanswered at once. */
 const OUTSTANDING_MAX = 100_000;
+
+/** What the server uses of its replica. */
+export interface RequestHost extends Ground {
+  readonly membership: Membership;
+  readonly keeper: StateKeeper;
+  readonly serving: Serving;
+  readonly loop: { drain(): void };
+}
 
 export class RequestServer {
   /** The unanswered requests, and some that were answered since the last sweep. */
@@ -48,7 +55,7 @@ export class RequestServer {
   /** Number of commands in the slot that was applied last. */
   lastCommands = 0;
   private readonly outstanding: Outstanding = { count: 0 };
-  private readonly limits: TokenLimits;
+  readonly limits: TokenLimits;
   private readonly batcher: Batcher;
   private readonly stateQueue = new StateQueue();
   private readonly reader: StateReader;
@@ -67,7 +74,7 @@ export class RequestServer {
   private agreedMs = 0;
 
   constructor(
-    private readonly replica: Parts,
+    private readonly replica: RequestHost,
     firstForwardId: number,
   ) {
     const { tickMs, batchBytes, batchCommands } = replica.options;
@@ -81,7 +88,7 @@ export class RequestServer {
         (replica.serving.refusal ?? replica.serving.staleRefusal) === null &&
         this.state.appliedThrough >= slot,
       retry: (pending, why) => this.retry(pending, why),
-      onFailure: (error) => replica.failures.onRead(error),
+      onFailure: (error) => replica.keeper.onReadFailure(error),
     });
     this.jobDesk = new JobDesk(this.state, (pending) => this.readStale(pending));
     this.forwards = new Forwards(replica, firstForwardId);
@@ -116,13 +123,6 @@ export class RequestServer {
     if (steps.isOn) steps.onRequest(pending);
     this.route(pending);
     return pending;
-  }
-
-  /**
-   * Counts a question that the owner answers by itself. Returns why the token has to wait; null: it need not.
-   */
-  takeTurn(token: TokenId): string | null {
-    return this.limits.takeTurn(token);
   }
 
   private route(pending: Pending): void {
@@ -214,13 +214,9 @@ export class RequestServer {
 
   /** Why the request may not be done, as of the last applied slot; null: it may. */
   private refusalOf({ request, token }: Pending): Refusal | null {
-    // refusalOfNeeds() looks at this, too. Looking first makes every read cheaper.
+    // The state looks at this, too. Looking first makes every read cheaper.
     if (!this.state.rights.enabled) return null;
-    return this.refusalOfNeeds(() => needsOfRequest(request), token);
-  }
-
-  refusalOfNeeds(needs: () => readonly Need[], token: TokenId): Refusal | null {
-    return this.state.refusalOf(needs, token, this.wallMs);
+    return this.state.refusalOf(() => needsOfRequest(request), token, this.wallMs);
   }
 
   /**

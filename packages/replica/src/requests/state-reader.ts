@@ -8,10 +8,10 @@ import {
   type MutateRequest,
   type Request,
   type Response,
+  type Revision,
 } from '@kvd/protocol';
 import type { Moment, StateMachine } from '../ports.js';
 import type { Pending } from './pending.js';
-import { RevisionsBySlot } from './revisions-by-slot.js';
 import { Turns } from './turns.js';
 
 /** What the state alone can answer. */
@@ -127,5 +127,27 @@ export class StateReader {
     }
     pending.fail('KVD_STORAGE', `this replica could not read its state: ${error.message}`);
     this.host.onFailure(error);
+  }
+}
+
+/** More than can be applied between the confirmation of a read and its answer. */
+const SLOTS = 4096;
+
+/**
+ * The revisions after the slots that were applied last. A state may be ahead of the slot at which a read was confirmed,
+ * and a watch "from now" begins exactly there.
+ */
+export class RevisionsBySlot {
+  private readonly slots = new Float64Array(SLOTS);
+  private readonly revisions = new Float64Array(SLOTS);
+
+  onApplied(slot: Slot, revision: Revision): void {
+    this.slots[slot % SLOTS] = slot;
+    this.revisions[slot % SLOTS] = revision;
+  }
+
+  /** Null: the slot was applied too long ago, or came with a snapshot. */
+  after(slot: Slot): Revision | null {
+    return this.slots[slot % SLOTS] === slot ? (this.revisions[slot % SLOTS] ?? null) : null;
   }
 }

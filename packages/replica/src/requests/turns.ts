@@ -3,8 +3,8 @@
  *
  * Why it matters: a thousand scans at once would take the memory and the time of everybody else.
  */
+import { Fifo, type TokenId } from '@kvd/protocol';
 import type { Pending } from './pending.js';
-import { TurnQueue } from './turn-queue.js';
 
 /** Has to call `release` once, when it is through with the state. */
 type Work = (release: () => void) => void;
@@ -36,5 +36,52 @@ export class Turns {
       });
     }
     this.isStarting = false;
+  }
+}
+
+/**
+ * A queue in which tokens take turns. So nobody waits for all that another one asked for. What one token asked for stays
+ * in order.
+ */
+export class TurnQueue<T> {
+  /** The token whose turn it is comes first. */
+  private readonly lines = new Map<TokenId, Fifo<T>>();
+  private count = 0;
+
+  get size(): number {
+    return this.count;
+  }
+
+  add(token: TokenId, item: T): void {
+    this.count += 1;
+    const line = this.lines.get(token) ?? new Fifo<T>();
+    if (line.length === 0) this.lines.set(token, line);
+    line.push(item);
+  }
+
+  /** The item that take() returns next; undefined: there is none. */
+  peek(): T | undefined {
+    for (const line of this.lines.values()) return line.peek();
+    return undefined;
+  }
+
+  take(): T | undefined {
+    for (const [token, line] of this.lines) {
+      const item = line.shift();
+      this.count -= 1;
+      if (line.length === 0 || this.lines.size > 1) {
+        this.lines.delete(token);
+        if (line.length > 0) this.lines.set(token, line);
+      }
+      return item;
+    }
+    return undefined;
+  }
+
+  takeAll(): T[] {
+    const all = [...this.lines.values()].flatMap((line) => [...line]);
+    this.lines.clear();
+    this.count = 0;
+    return all;
   }
 }

@@ -6,8 +6,7 @@
  * the state on disk is never ahead of the log.
  */
 import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
-import type { CommandResult } from '@kvd/protocol';
-import { PAGE_BYTES_MAX } from '@kvd/protocol';
+import { type CommandResult, PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { LogDriver } from '../log/log-driver.js';
 import type { LogStore, StateMachine } from '../ports.js';
 

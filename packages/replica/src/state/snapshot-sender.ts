@@ -3,8 +3,8 @@
  * up when its receiver is silent. While a snapshot is being sent, the log from its slot on is kept. (S9)
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
-import type { PeerMessage, SnapshotFetch } from '../wire/peer-messages.js';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
+import type { PeerMessage, SnapshotFetch } from '../wire/peer-messages.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
 
 interface Sending {

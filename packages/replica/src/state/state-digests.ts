@@ -3,8 +3,7 @@
  * of its state at every 1,024th slot. The leader compares those of the voters, and sends the majority's hash
  * with its heartbeats. A replica with another hash has a wrong state.
  */
-import type { Digest, ReplicaId, Slot } from '@kvd/paxos';
-import { majorityOf } from '@kvd/paxos';
+import { type Digest, majorityOf, type ReplicaId, type Slot } from '@kvd/paxos';
 
 export const DIGEST_SLOTS = 1024;
 const KEPT = 8;

@@ -15,18 +15,17 @@ import {
 } from '@kvd/paxos';
 import { type CommandResult, KvdError } from '@kvd/protocol';
 import type { ReplicaOptions, ReplicaPorts, ReplicaStatus } from '../api.js';
-import type { Parts } from '../parts.js';
 import { LogCutter } from '../log/log-cutter.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { logHeadOf } from '../log/log-head.js';
-import type { Tracer } from '../tracer.js';
+import type { Ground, Tracer } from '../ground.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { StateDigests } from './state-digests.js';
-import { durableThrough } from './durable-through.js';
+import { durableThrough, StateTrust } from './state-trust.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
-import { StateTrust } from './state-trust.js';
 import type { PeerMessage } from '../wire/peer-messages.js';
+import type { Membership } from '../membership/membership.js';
 
 const SNAPSHOT_PATIENCE_MS = 30_000;
 /** Time between two attempts to mend the state. */
@@ -35,13 +34,24 @@ const RELOAD_TRIAL_MS = 60_000;
 /** Snapshot number of a message that carries only the head of the log. */
 const HEAD_ONLY = 1;
 
+/** What the keeper uses of its replica. */
+export interface KeeperHost extends Ground {
+  readonly membership: Membership;
+  readonly loop: {
+    onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void;
+    onSkipped(slot: Slot): void;
+    onTrust(error: Error | null): void;
+    progress(): void;
+  };
+}
+
 export class StateKeeper {
   readonly trust: StateTrust;
   readonly applier: Applier;
   readonly cutter: LogCutter;
   readonly digests: StateDigests;
   readonly sender: SnapshotSender;
-  private readonly receiver: SnapshotReceiver;
+  readonly receiver: SnapshotReceiver;
   /** Ticks on which the distrusted state could have been mended. */
   private repairTicks = 0;
   /** The peer that was asked last for a snapshot and had none. */
@@ -60,7 +70,7 @@ export class StateKeeper {
   private readonly driver: LogDriver;
   private readonly tracer: Tracer;
 
-  constructor(private readonly replica: Parts) {
+  constructor(private readonly replica: KeeperHost) {
     const { options, ports, node, driver } = replica;
     const { state, log } = ports;
     this.options = options;
@@ -69,12 +79,12 @@ export class StateKeeper {
     this.driver = driver;
     this.tracer = replica.tracer;
     const send = (to: ReplicaId, message: PeerMessage): void => void replica.traffic.send(to, message);
-    const patience = this.replica.ticks(SNAPSHOT_PATIENCE_MS);
-    this.trust = new StateTrust(this.replica.ticks(RELOAD_TRIAL_MS));
+    const patience = replica.ticks(SNAPSHOT_PATIENCE_MS);
+    this.trust = new StateTrust(replica.ticks(RELOAD_TRIAL_MS));
     this.digests = new StateDigests(options.digestSlots);
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
-      onAppliedLate: () => replica.progress(),
+      onAppliedLate: () => replica.loop.progress(),
       onStateBehindLog: () => {
         if (this.askPauseTicks === 0) this.startSnapshot(this.anyPeer());
       },
@@ -85,7 +95,7 @@ export class StateKeeper {
     this.sender = new SnapshotSender(state, patience, send, (error) => this.onSnapshotUnreadable(error));
     this.receiver = new SnapshotReceiver(
       state,
-      this.replica.ticks(options.electionTimeoutMs),
+      replica.ticks(options.electionTimeoutMs),
       patience,
       {
         send,
@@ -134,18 +144,6 @@ export class StateKeeper {
     if (slot > recovered.chosenThrough) this.node.step({ type: 'snapshot-installed', slot, configurations });
   }
 
-  pump(): void {
-    this.applier.pump(this.node.chosenThrough);
-  }
-
-  push(entries: readonly ChosenEntry[]): void {
-    this.applier.push(entries);
-  }
-
-  onChosenThroughWritten(): void {
-    this.applier.onChosenThroughWritten();
-  }
-
   tick(): void {
     this.trust.tick();
     this.askPauseTicks = Math.max(0, this.askPauseTicks - 1);
@@ -154,20 +152,6 @@ export class StateKeeper {
     this.receiver.tick();
     this.repair();
     if (this.trust.isTrusted && !this.driver.hasFailed) this.cutter.cut();
-  }
-
-  /** A long message is coming in from a peer: perhaps a chunk of its snapshot. */
-  onArriving(peer: ReplicaId): void {
-    this.receiver.onArriving(peer);
-  }
-
-  /** Writes what is applied; isFlushing until that is done. */
-  flush(): void {
-    this.applier.flush();
-  }
-
-  get isFlushing(): boolean {
-    return this.applier.isFlushing;
   }
 
   close(): void {
@@ -260,7 +244,7 @@ export class StateKeeper {
     this.node.step({ type: 'snapshot-installed', slot, configurations });
     this.replica.loop.onSkipped(slot);
     this.believe('snapshot');
-    this.replica.progress();
+    this.replica.loop.progress();
   }
 
   private onAborted(reason: string, whileInstalling: boolean): void {
@@ -306,7 +290,7 @@ export class StateKeeper {
         this.finishInstall(recovered());
         if (this.trust.isTrusted) this.applier.resume();
       }
-      this.replica.progress();
+      this.replica.loop.progress();
     });
   }
 
@@ -314,8 +298,8 @@ export class StateKeeper {
 
   /** A client, a watcher or a snapshot could not read the state. */
   onReadFailure(error: Error): void {
-    // A reload interrupts all readers, so their errors mean nothing.
-    if (this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
+    // A reload interrupts all readers, and after the stop the stores are closed. Then errors mean nothing.
+    if (this.replica.stopped || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
     if (this.anyPeer() !== null) this.onFailure(error);
     // No other replica has a state, and reading this one again would not make it better. So it serves what
     // can be read.
@@ -348,7 +332,7 @@ export class StateKeeper {
     this.repairTicks = 0;
     this.applier.pause();
     this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
-    this.replica.failures.onState(cause);
+    this.replica.loop.onTrust(cause);
   }
 
   /** Goes on from where the state is now. */
@@ -356,7 +340,7 @@ export class StateKeeper {
     const wasTrusted = this.trust.isTrusted;
     this.trust.onMended(how);
     this.applier.resume();
-    if (!wasTrusted) this.replica.failures.onState(null);
+    if (!wasTrusted) this.replica.loop.onTrust(null);
   }
 
   private repair(): void {
@@ -384,7 +368,7 @@ export class StateKeeper {
       else if (isBelieved && appliedThrough > this.node.chosenThrough)
         this.onInstalled(appliedThrough, configurations);
       else if (isBelieved) this.believe('reload');
-      this.replica.progress();
+      this.replica.loop.progress();
     });
   }
 

@@ -3,13 +3,11 @@
  * tests.
  *
  * Each replica tells its own steps in order, but by its own clock, some time later, and not always. So a step
- * waits here until its causes were shown (`causes.ts`). If a cause does not come in time, it counts as lost, and
+ * waits here until its causes were shown (`step-order.ts`). If a cause does not come in time, it counts as lost, and
  * the step is marked `untold`.
  */
-import { causesOf, namesOf, proposalOf, type StepName, type ToldStep } from './causes.js';
-import { ClockShifts } from './clock-shifts.js';
 
-export type { ToldStep } from './causes.js';
+export type { ToldStep } from './step-order.js';
 
 /** `at` is on one clock for all replicas, and later than every step that led to this one. */
 export type Ordered<S extends ToldStep> = S & {
@@ -168,5 +166,162 @@ function forgetOldest(map: Map<string, unknown>): void {
   for (const name of map.keys()) {
     if (map.size <= NAMES_KEPT) return;
     map.delete(name);
+  }
+}
+
+// Knows which steps happen before which others, also across replicas. A step that others follow from has names. A
+// step that follows from it asks for one of these names.
+
+/** The fields of a step (LIVE.md) that matter here. */
+export interface ToldStep {
+  readonly type: string;
+  /** Time in ms by the clock of the replica. */
+  readonly at: number;
+  readonly replica?: number;
+  readonly slot?: number;
+  readonly ballot?: string;
+  readonly request?: string;
+  /** The requests in a batch. */
+  readonly requests?: readonly string[];
+  readonly as?: string;
+  readonly from?: number | string;
+  readonly to?: number;
+  readonly votes?: readonly number[];
+  readonly error?: string | null;
+}
+
+/** A request that was passed on, or a step that something else follows from. */
+export type StepName = string;
+
+/** Errors with which a replica may give up a request that it has passed on, without an answer of the leader. */
+const GAVE_UP: ReadonlySet<unknown> = new Set(['KVD_TIMEOUT', 'KVD_OUTCOME_UNKNOWN', 'KVD_UNAVAILABLE']);
+
+/** The names of a step. @param decided the step says that a slot is chosen, and nobody knew it before */
+function namesOf(step: ToldStep, decided: boolean): StepName[] {
+  const { type, replica, slot, ballot, request, as } = step;
+  switch (type) {
+    case 'forwarded':
+      return [`passed on ${as}`];
+    case 'answered':
+      return [`answered ${request}`];
+    case 'proposed':
+      return [`proposed ${slot} ${ballot}`, proposalOf(step)];
+    case 'durable':
+      return [`durable ${slot} ${ballot} ${replica}`];
+    case 'chosen':
+      return decided ? [`chosen ${slot}`] : [];
+    case 'preparing':
+      return [`preparing ${ballot}`];
+    case 'promised':
+      return [`promised ${ballot} ${replica}`];
+    default:
+      return [];
+  }
+}
+
+/**
+ * The names of the steps on other replicas that happened before this one. Those on its own replica were told
+ * before it anyway.
+ *
+ * @param passedOnAs what the leader called the request that is answered; undefined: it was not passed on
+ */
+function causesOf(step: ToldStep, decided: boolean, passedOnAs: string | undefined): StepName[] {
+  const { type, replica, slot, ballot = '', request, from, to, votes = [], error } = step;
+  switch (type) {
+    case 'received':
+      return typeof from === 'number' ? [`passed on ${request}`] : [];
+    case 'answered':
+      return passedOnAs === undefined || GAVE_UP.has(error) ? [] : [`answered ${passedOnAs}`];
+    case 'accepted':
+      return isOf(ballot, replica) ? [] : [`proposed ${slot} ${ballot}`];
+    case 'chosen':
+      return decided ? votes.map((id) => `durable ${slot} ${ballot} ${id}`) : [`chosen ${slot}`];
+    case 'applied':
+      return [`chosen ${slot}`];
+    case 'promised':
+      return to === replica ? [] : [`preparing ${ballot}`];
+    case 'leading':
+      return votes.map((id) => `promised ${ballot} ${id}`);
+    default:
+      return [];
+  }
+}
+
+/** The name that a replica's proposal has, at whatever ballot. */
+function proposalOf({ slot, replica }: ToldStep): StepName {
+  return `proposed ${slot} by ${replica}`;
+}
+
+/** A ballot is `counter.replica`. */
+function isOf(ballot: string, replica: number | undefined): boolean {
+  return ballot.endsWith(`.${replica}`);
+}
+
+/** When something happened, by the clock of its replica. */
+export interface Reading {
+  readonly replica: number;
+  readonly atMs: number;
+}
+
+/** Times have three digits after the point. */
+const TOLERANCE_MS = 0.0005;
+
+/**
+ * Finds by how much the clocks of replicas have to be moved so that no step comes before its cause. A clock is
+ * moved only if it must be wrong, and then as little as possible.
+ */
+export class ClockShifts {
+  /** What is added to the clock of each replica. It only grows, so that a replica never goes back in time. */
+  #shifts = new Map<number, number>();
+  /**
+   * For each pair of replicas, the shortest time that anything took from the first to the second, by their
+   * clocks.
+   */
+  readonly #shortest = new Map<number, Map<number, number>>();
+
+  of(replica: number): number {
+    return this.#shifts.get(replica) ?? 0;
+  }
+
+  /** The effect came after the cause. */
+  compare(cause: Reading, effect: Reading): void {
+    const { replica: from } = cause;
+    const { replica: to } = effect;
+    const ms = effect.atMs - cause.atMs;
+    if (from === to || ms >= (this.#shortest.get(from)?.get(to) ?? Number.POSITIVE_INFINITY)) return;
+    this.#note(from, to, ms);
+    if (this.#move()) return;
+    // No shifts fit all observations, so a clock has been set meanwhile. Earlier observations mean nothing any
+    // more.
+    this.#shortest.clear();
+    this.#note(from, to, ms);
+    this.#move();
+  }
+
+  #note(from: number, to: number, ms: number): void {
+    this.#shortest.set(from, (this.#shortest.get(from) ?? new Map<number, number>()).set(to, ms));
+  }
+
+  /**
+   * Moves clocks forward until every message takes some time. Returns false if that never ends; then nothing is
+   * moved.
+   */
+  #move(): boolean {
+    const shifts = new Map(this.#shifts);
+    const replicas = new Set([...this.#shortest].flatMap(([from, ways]) => [from, ...ways.keys()]));
+    for (let round = 0; round <= replicas.size; round += 1) {
+      let isDone = true;
+      for (const [from, ways] of this.#shortest)
+        for (const [to, ms] of ways) {
+          const leastMs = (shifts.get(from) ?? 0) - ms;
+          if (leastMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;
+          shifts.set(to, leastMs);
+          isDone = false;
+        }
+      if (!isDone) continue;
+      this.#shifts = shifts;
+      return true;
+    }
+    return false;
   }
 }

@@ -1,6 +1,6 @@
 /** The steps of a replica's work that can be watched. LIVE.md has them as the console gets them. */
 import type { ReplicaId, Role, Slot } from '@kvd/paxos';
-import type { ErrorCode, Response, Revision } from '@kvd/protocol';
+import type { ErrorCode, JsonFields, Response, Revision } from '@kvd/protocol';
 
 /**
  * The stages of a slot on one replica, in this order. `arrived`: the first of its requests came to the leader.
@@ -80,4 +80,16 @@ export interface WatchedRequest {
   readonly name: RequestName;
   tell(step: Step): void;
   onAnswered(response: Response): void;
+}
+
+// A step as one flat object, for the console and for files. LIVE.md describes it.
+
+/** @param at when it happened, in ms */
+export function stepJson(replica: ReplicaId, at: number, step: Step): JsonFields {
+  const where = { replica, at: Math.round(at * 1000) / 1000 };
+  if (step.type !== 'received') return { ...where, ...step };
+  const { about, ...rest } = step;
+  // The range of a command has a `from`, too, but `from` is the sender here.
+  const { from: _from, to: _to, ...said } = about;
+  return { ...where, ...rest, key: null, operation: null, ...said };
 }

@@ -2,14 +2,24 @@
  * Tells the recorder what this replica does, at the places where it is done. Without a recorder, or while nobody
  * watches, each step costs a comparison. Only the stages of slots are always told.
  */
-import { type Ballot, type Envelope, formatBallot, type Message, type Persist, type Ready } from '@kvd/paxos';
-import { type ReplicaId, sameBallot, type Slot, type Value } from '@kvd/paxos';
+import {
+  type Ballot,
+  type Envelope,
+  formatBallot,
+  type Message,
+  type Persist,
+  type Ready,
+  type ReplicaId,
+  sameBallot,
+  type Slot,
+  type Value,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
 import { requestSummary, type Response, type Revision } from '@kvd/protocol';
 import type { Recorder } from '../ports.js';
 import type { Pending } from '../requests/pending.js';
 import { decodeBatch } from '../wire/batch.js';
 import type { RequestName, Step } from './step.js';
-import { Votes } from './votes.js';
 
 interface Proposal {
   readonly ballot: Ballot;
@@ -202,4 +212,48 @@ function endOf(response: Response): Pick<Extract<Step, { type: 'answered' }>, 'r
   const answer = response.type === 'result' ? response.result : response;
   if (answer.type === 'error') return { revision: null, error: answer.code };
   return { revision: 'revision' in answer ? answer.revision : null, error: null };
+}
+
+/** Notes which votes have reached this leader, so that watchers see by which votes a slot was chosen. */
+export class Votes {
+  /** The ballot at which this replica last proposed. */
+  ballot: Ballot = ZERO_BALLOT;
+  private readonly slots = new Map<Slot, ReplicaId[]>();
+  private promised: Ballot = ZERO_BALLOT;
+  private promisers: ReplicaId[] = [];
+
+  /** @param ballot `counter.replica`, of this replica */
+  promisesFor(ballot: string): readonly ReplicaId[] {
+    return formatBallot(this.promised) === ballot ? [...this.promisers] : [];
+  }
+
+  propose(slot: Slot, ballot: Ballot): void {
+    if (!sameBallot(ballot, this.ballot)) this.slots.clear();
+    this.ballot = ballot;
+    this.slots.set(slot, []);
+  }
+
+  onMessage(from: ReplicaId, message: Message): void {
+    if (message.type === 'accepted' && sameBallot(message.ballot, this.ballot))
+      for (const slot of message.slots) add(this.slots.get(slot), from);
+    if (message.type !== 'promise') return;
+    if (!sameBallot(message.ballot, this.promised)) this.promisers = [];
+    this.promised = message.ballot;
+    add(this.promisers, from);
+  }
+
+  /**
+   * Called when the slot is chosen. Returns the replicas whose votes were counted; null: this replica did not
+   * propose it.
+   */
+  take(slot: Slot): readonly ReplicaId[] | null {
+    const votes = this.slots.get(slot) ?? null;
+    this.slots.delete(slot);
+    return votes;
+  }
+}
+
+/** A message may come twice. */
+function add(to: ReplicaId[] | undefined, id: ReplicaId): void {
+  if (to !== undefined && !to.includes(id)) to.push(id);
 }

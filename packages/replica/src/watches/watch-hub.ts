@@ -44,10 +44,9 @@ import {
 import type { WatchSink } from '../api.js';
 import type { StateMachine } from '../ports.js';
 import type { Pending } from '../requests/pending.js';
-import { ProgressSchedule } from './progress-schedule.js';
-import { RecentRevisions } from './recent-revisions.js';
-import { SlowClients } from './slow-clients.js';
-import type { Tracer } from '../tracer.js';
+import { ProgressSchedule, SlowClients, WatchClient, Watcher, type WatchGroup } from './watcher.js';
+import { hasCode, RecentRevisions, WatchReads } from './watch-reads.js';
+import type { Tracer } from '../ground.js';
 import {
   type Change,
   changesOfPage,
@@ -56,11 +55,8 @@ import {
   type Portion,
   SharedPortions,
 } from './watch-messages.js';
-import { WatchRanges } from './watch-ranges.js';
-import { MissedChanges } from './missed-changes.js';
-import { hasCode, WatchReads } from './watch-reads.js';
+import { MissedChanges, WatchRanges } from './watch-ranges.js';
 import { type Now, type Unknown, WatchStarts } from './watch-starts.js';
-import { WatchClient, Watcher, type WatchGroup } from './watcher.js';
 
 /** A watcher without events is told about this often how far everything is known. */
 const PROGRESS_MS = 5_000;

@@ -4,7 +4,9 @@
  * one prefix by the prefix, and only others are compared one by one. Watchers of the same range share a
  * group.
  */
+import type { Revision, RevisionEvents } from '@kvd/protocol';
 import { WatchGroup } from './watcher.js';
+import { type Change, keyOf } from './watch-messages.js';
 
 /** Strings with one character for each byte: they are ordered as the bytes are, and can be keys of maps. */
 interface OpenRange {
@@ -108,4 +110,32 @@ function prefixEnd(prefix: string): string {
 
 function textOf(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
+}
+
+const NONE: readonly Change[] = [];
+
+/** Finds the changes that watchers missed, once for all that missed the same ones. */
+export class MissedChanges {
+  private readonly byGroup = new Map<WatchGroup, Change[]>();
+
+  /** @param revisions all from `from` on */
+  constructor(
+    readonly from: Revision,
+    revisions: readonly RevisionEvents[],
+    ranges: Pick<WatchRanges, 'find'>,
+  ) {
+    for (const { revision, events } of revisions)
+      for (const [index, event] of events.entries())
+        ranges.find(keyOf(event), (group) => this.add(group, { revision, index, event }));
+  }
+
+  of(group: WatchGroup): readonly Change[] {
+    return this.byGroup.get(group) ?? NONE;
+  }
+
+  private add(group: WatchGroup, change: Change): void {
+    const changes = this.byGroup.get(group);
+    if (changes === undefined) this.byGroup.set(group, [change]);
+    else changes.push(change);
+  }
 }

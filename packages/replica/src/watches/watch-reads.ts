@@ -3,7 +3,7 @@
  * asked for, so that they do not hold up each other or anything else. Watchers with the same range and
  * position share a read.
  */
-import { type HistoryPage, KvdError } from '@kvd/protocol';
+import { eventBytes, type HistoryPage, KvdError, type Revision, type RevisionEvents } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
 import type { Watcher } from './watcher.js';
 
@@ -88,4 +88,59 @@ export function hasCode(error: Error, code: KvdError['code']): boolean {
 
 function placeOf({ group, position, wantsPrevious }: Watcher): string {
   return `${position.revision} ${position.index} ${wantsPrevious} ${group.text}`;
+}
+
+const REVISIONS_MAX = 1_024;
+const BYTES_MAX = 8 * 1024 * 1024;
+/** Memory for an event beside its bytes, and for a revision without events. */
+const OVERHEAD_BYTES = 64;
+
+interface Kept {
+  readonly revision: RevisionEvents;
+  readonly bytes: number;
+}
+
+/**
+ * The last revisions, kept in memory and shared by all watchers. A watcher that reads the history catches up
+ * from here at the end. From the history alone it never would while writes go on, because a read takes longer
+ * than the next write.
+ */
+export class RecentRevisions {
+  /** Without gaps, from `first` on. */
+  private readonly kept = new Map<Revision, Kept>();
+  private first: Revision = 0;
+  private bytes = 0;
+
+  /** Adds the revision after the last one. */
+  push(revision: RevisionEvents): void {
+    let bytes = OVERHEAD_BYTES;
+    for (const event of revision.events) bytes += eventBytes(event);
+    if (this.kept.size === 0) this.first = revision.revision;
+    this.kept.set(revision.revision, { revision, bytes });
+    this.bytes += bytes;
+    while (this.kept.size > REVISIONS_MAX || this.bytes > BYTES_MAX) this.dropFirst();
+  }
+
+  has(revision: Revision): boolean {
+    return this.kept.has(revision);
+  }
+
+  /** All revisions from this one on; empty if some of them are not here. */
+  since(revision: Revision): readonly RevisionEvents[] {
+    const revisions: RevisionEvents[] = [];
+    for (let at = revision, kept = this.kept.get(at); kept; at += 1, kept = this.kept.get(at))
+      revisions.push(kept.revision);
+    return revisions;
+  }
+
+  clear(): void {
+    this.kept.clear();
+    this.bytes = 0;
+  }
+
+  private dropFirst(): void {
+    this.bytes -= this.kept.get(this.first)?.bytes ?? 0;
+    this.kept.delete(this.first);
+    this.first += 1;
+  }
 }

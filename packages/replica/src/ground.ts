@@ -1,0 +1,54 @@
+/**
+ * What every part of a replica stands on: the core, the log, the peers. Each part says at its top what else it uses.
+ * They lie above each other in this order, and call upwards only what they name there:
+ *
+ *     ground < membership < keeper < serving < requests < notices < loop < roles, inbox < replica
+ */
+import type { Identity, PaxosNode, ReplicaId, Slot } from '@kvd/paxos';
+import type { PaxosRole, ReplicaOptions, ReplicaPorts } from './api.js';
+import type { ClusterClock } from './leadership/cluster-clock.js';
+import type { LogDriver } from './log/log-driver.js';
+import type { Levels } from './membership/levels.js';
+import type { Neighbours } from './peers/neighbours.js';
+import type { PeerTraffic } from './peers/peer-traffic.js';
+import type { Steps } from './steps/steps.js';
+import type { Trace } from './ports.js';
+
+export interface Ground {
+  readonly identity: Identity;
+  readonly options: ReplicaOptions;
+  readonly ports: ReplicaPorts;
+  readonly tracer: Tracer;
+  readonly steps: Steps;
+  readonly node: PaxosNode;
+  readonly driver: LogDriver;
+  readonly neighbours: Neighbours;
+  readonly levels: Levels;
+  readonly traffic: PeerTraffic;
+  readonly clock: ClusterClock;
+  /** The roles that chaos has killed. */
+  readonly down: Set<PaxosRole>;
+  /** The owner sets these three (ReplicaApi). */
+  readonly slowMs: number;
+  readonly isDiskFull: boolean;
+  readonly logReadFrom: () => Slot;
+  readonly stopped: boolean;
+  /** Never less than one. */
+  ticks(ms: number): number;
+}
+
+/** Adds the number of the replica to each event of the trace. */
+export class Tracer {
+  constructor(
+    private readonly trace: Trace,
+    private readonly replica: ReplicaId,
+  ) {}
+
+  event(
+    level: 'debug' | 'info' | 'warn' | 'error',
+    name: string,
+    fields: Readonly<Record<string, unknown>> = {},
+  ): void {
+    this.trace.event(level, name, { replica: this.replica, ...fields });
+  }
+}
