@@ -1,6 +1,6 @@
 // Starts this process again, in its place, with settings for the memory of the C library. Without them it keeps several
 // times what values of 128 KiB and more need. It reads them only at its start; whoever starts replicas can set them at once
-// (packages/protocol/src/memory-settings.ts).
+// (packages/protocol/src/limits.ts).
 const { accessSync, constants } = require('node:fs');
 
 const settings = { MALLOC_ARENA_MAX: '2', MALLOC_MMAP_THRESHOLD_: '131072' };

@@ -3,44 +3,32 @@
  * and their form as JSON. Pure, and without dependencies, so that a client installs nothing of the servers.
  */
 export * from './errors.js';
-export { foundingMembers, namesMembers, WITNESS_SUFFIX } from './founding.js';
+export * from './founding.js';
 export * from './journal-gap.js';
 export * from './journals.js';
 export * from './limits.js';
 export type * from './members.js';
-export { MEMORY_SETTINGS } from './memory-settings.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
-export { holdsPrograms, isOfPrograms, OTHER_KEYS } from './programs.js';
+export * from './programs.js';
 export * from './queues.js';
 export * from './queue-changes.js';
 export * from './schedules.js';
 
 export { decodeCommand, encodeCommand, splitAsked } from './commands/command-codec.js';
 export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
-export { type CommandPeek, isRetrySafe, levelOfCommand, peekCommand } from './commands/command-peek.js';
+export * from './commands/command-peek.js';
 export type * from './commands/commands.js';
 export { parseInt64 } from './commands/int64.js';
 export { checkLeaseId, leaseNumber } from './commands/lease-id.js';
+export * from './commands/levels.js';
 export {
-  AHEAD_LEVEL,
-  BACKWARDS_LEVEL,
-  ETCD_LEVEL,
-  HISTORY_LEVEL,
-  IDENTITY_LEVEL,
-  JOBS_LEVEL,
-  JOURNALS_LEVEL,
-  LEVEL,
-  MANY_RANGES_LEVEL,
-  OWNERS_LEVEL,
-  PROMPT_LEVEL,
-  RANGES_LEVEL,
-  ROLES_LEVEL,
-  TIMES_LEVEL,
-  TOKENS_LEVEL,
-} from './commands/levels.js';
-export { decodeResult, encodeResult, partBytesHint, resultBytesHint } from './commands/result-codec.js';
+  decodeResult,
+  encodeResult,
+  partBytesHint,
+  resultBytesHint,
+  revisionMade,
+} from './commands/result-codec.js';
 export type { TxnParts } from './commands/txn-codec.js';
-export { ORIGIN_BYTES_MAX, withOrigin } from './commands/with-origin.js';
 
 export {
   type Bytes,
@@ -56,7 +44,6 @@ export {
   toDeleteRange,
   toRange,
 } from './operations/arguments.js';
-export { revisionMade } from './commands/revision-made.js';
 export type { AddDone } from './operations/add.js';
 export type { AppendDone } from './operations/append.js';
 export type { DeleteDone } from './operations/delete.js';
@@ -74,11 +61,9 @@ export {
 
 export { needsOfCommand } from './rights/command-needs.js';
 export { ADMIN, ANY_TOKEN, BACKUP, type Need, NOTHING, range } from './rights/need.js';
-export * from './rights/owner-request.js';
-export * from './rights/refusal.js';
-export type * from './rights/rights-change.js';
-export { moreRights, password, roleRanges, tokenCodec, tokenFields } from './rights/rights-codec.js';
 export * from './rights/tokens.js';
+export * from './rights/refusal.js';
+export { moreRights, password, roleRanges, tokenCodec, tokenFields } from './rights/rights-codec.js';
 export * from './shares.js';
 
 export * from './requests/frame-codec.js';
@@ -95,24 +80,22 @@ export * from './msgpack/codec.js';
 export { identifier } from './msgpack/identifier-codec.js';
 export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
 export { MsgpackWriter } from './msgpack/msgpack-writer.js';
-export { ID, ID_OR_NONE, packed } from './msgpack/packed.js';
+export * from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
 export { dataIn, jobJson, noteIn } from './json/job-json.js';
 export * from './json/json.js';
-export { JsonObject, parseBase64, readArray, refuseAt } from './json/json-object.js';
+export * from './json/json-object.js';
 export { JsonError, type JsonMember, type JsonNode, JsonReader, parseJson } from './json/json-reader.js';
-export { JsonText, parseJsonKeeping, writeJson } from './json/json-text.js';
-export { type ErrorJson, readErrorJson } from './json/error-json.js';
+export * from './json/json-text.js';
 export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
-export { parseTxnBody, parseTxnJson, readTxnJson } from './json/txn-json.js';
+export * from './json/txn-json.js';
 
 export * from './restore/restore.js';
 
 export * from './text/certificates.js';
 export { nearest } from './text/nearest.js';
-export { whyNoKvd } from './text/no-kvd.js';
+export * from './text/tls-errors.js';
 export { reasonOf } from './text/reason-of.js';
 export { parseTime } from './text/time-text.js';
-export { isBadCertificate, whyNoTls, whyUntrusted } from './text/tls-errors.js';
-export { decodePlain, PlainText, readPlainText, TextError, whyNoUtf8 } from './text/plain-text.js';
+export * from './text/plain-text.js';

@@ -131,3 +131,9 @@ export const DEFAULT_HISTORY_BYTES = 512 * 1024 * 1024;
 /** Watches of one connection, and of a replica. */
 export const WATCHES_PER_CONNECTION_MAX = 20_000;
 export const WATCHES_MAX = 100_000;
+
+/**
+ * The environment that a replica should start with, below what the user sets. Without it the C library of Linux keeps several
+ * times the memory that values of 128 KiB and more need. `bin/memory.cjs` sees to it where nobody else has.
+ */
+export const MEMORY_SETTINGS = { MALLOC_ARENA_MAX: '2', MALLOC_MMAP_THRESHOLD_: '131072' } as const;

@@ -1,13 +1,5 @@
 /** What a leader does about the members, and what it does not. The test plays the rest of the replica. */
-import type {
-  Configuration,
-  ConfigurationAt,
-  Identity,
-  Member,
-  PaxosNode,
-  ReplicaId,
-  Slot,
-} from '@kvd/paxos';
+import { type Configuration, type ConfigurationAt, type Identity, type Member, type PaxosNode, type ReplicaId, type Slot, ZERO_BALLOT } from '@kvd/paxos';
 import type { MemberChange, MembersReport, Response } from '@kvd/protocol';
 import { test } from 'tap';
 import type { PeerMessage, Report } from '../src/wire/peer-messages.js';
@@ -73,7 +65,7 @@ class Stage {
   }
 
   /** What the membership sees of this stage. */
-  private host(readmit: 'auto' | 'manual', level: number): MembershipHost {
+  host(readmit: 'auto' | 'manual', level: number, self = identity(1)): MembershipHost {
     const live = (getters: Record<string, () => unknown>, rest: object = {}): object =>
       Object.defineProperties(
         rest,
@@ -83,7 +75,7 @@ class Stage {
     const isEstablished = (): boolean => this.isEstablished;
     const history = live(
       { latest: () => this.latest, all: () => [this.latest] },
-      { from: () => [this.latest.configuration], names: () => true },
+      { from: () => [this.latest.configuration], names: () => self.replicaId === 1 },
     );
     const node = live(
       {
@@ -108,15 +100,15 @@ class Stage {
       },
     );
     const parts = {
-      identity: identity(1),
+      identity: self,
       options: { readmit, heartbeatMs: REPORT_TICKS, electionTimeoutMs: ELECTION_TICKS },
       ticks: (ms: number) => ms,
       slowMs: 0,
       node,
       neighbours: this.neighbours,
-      levels: new Levels(level, identity(1), this.neighbours, () => node as PaxosNode),
+      levels: new Levels(level, self, this.neighbours, () => node as PaxosNode),
       tracer: new Tracer({ event: () => undefined }, 1),
-      ports: { log: { recovered: {} }, transport: {}, state: { rights: { nameOf: () => '' } } },
+      ports: { log: { recovered: { promised: ZERO_BALLOT } }, transport: {}, state: { rights: { nameOf: () => '' } } },
       driver: live({ marker: () => this.marker }, { takesWrites: true, cutThrough: 0 }),
       keeper: live({ durableThrough: chosenThrough }),
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
@@ -612,39 +604,7 @@ test('a distrusted state does not count for slots that the log has cut', (t) => 
 
 test('a replica that no configuration ever named is not dismissed', (t) => {
   const stage = new Stage(configurationOf([2, 3]));
-  const joiner = new Membership(
-    { readmit: 'auto', witness: false, reportTicks: 2, electionTicks: 10, level: 1 },
-    {
-      identity: identity(9),
-      chosenThrough: 0,
-      durableThrough: 0,
-      cutThrough: 0,
-      slowMs: 0,
-      isReplaced: () => false,
-      takesWrites: true,
-      marker: 1,
-      isDiskFull: false,
-      leader: 0,
-      isEstablished: false,
-      proposedThrough: 0,
-      canPropose: false,
-      confirmedRound: 0,
-      latest: stage.latest,
-      configurations: [],
-      known: [],
-      propose: () => 0,
-      send: () => undefined,
-      persistChosenThrough: () => undefined,
-      tryLog: () => undefined,
-      handOver: () => undefined,
-      retry: () => undefined,
-      onDismissed: (slot) => void stage.dismissed.push(slot),
-      nameOf: () => '',
-    },
-    new Neighbours(identity(9), { address: addressOf(9), founding: null }, undefined),
-    new Tracer({ event: () => undefined }, 9),
-    false,
-  );
+  const joiner = new Membership(stage.host('auto', 1, identity(9)));
   joiner.tick();
   joiner.onDismissed({ type: 'dismissed', slot: 5, incarnation: incarnation(9) });
   t.strictSame(stage.dismissed, [], 'it waits to be added');

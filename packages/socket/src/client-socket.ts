@@ -21,8 +21,8 @@ import {
   readErrorJson,
   type Request,
   type Response,
-  tokenHeaders,
   type ServerFrameHandler,
+  tokenHeaders,
   type WatchMessage,
   type WatchRequest,
   type Welcome,
@@ -30,10 +30,10 @@ import {
 } from '@kvd/protocol';
 import type { WebSocket } from 'ws';
 import type { TlsDialler } from './client-tls.js';
-import { LivenessCheck, type CheckedConnection, type LivenessLimits } from './liveness.js';
+import { type CheckedConnection, LivenessCheck, type LivenessLimits } from './liveness.js';
 import { DialDeadline } from './dialling.js';
 import { FrameCoalescer } from './frame-coalescer.js';
-import { asBytes, CLOSE, clientOptions, dialWebSocket } from './ws-conventions.js';
+import { asBytes, clientOptions, CLOSE, dialWebSocket } from './ws-conventions.js';
 
 export interface ClientSocketOptions {
   /** Id of the cluster that the replica must belong to. Default, and empty: any. */
@@ -50,15 +50,11 @@ export interface ClientSocketOptions {
   readonly pipe?: string;
 }
 
-export interface ClientSocketEvents {
-  /** Called when the handshake is done, and again whenever the leader or the members change. */
-  onWelcome(welcome: Welcome): void;
-  onResponse(requestId: number, response: Response): void;
-  /**
-   * Messages to a closed watch may still come until the replica has heard of it. The byte arrays are views on
-   * the received message.
-   */
-  onWatchMessage(watchId: number, message: WatchMessage): void;
+/**
+ * onWelcome() is called when the handshake is done, and again whenever the leader or the members change. Messages to a
+ * closed watch may still come until the replica has heard of it.
+ */
+export interface ClientSocketEvents extends ServerFrameHandler {
   /** The replica says that it is receiving a long message. */
   onMoving(): void;
   /**
@@ -82,10 +78,9 @@ const GOODBYE_MS = 250;
 /** An address without a name to look up. */
 const NO_NAME = '127.0.0.1:1';
 
-export class ClientSocket {
-  private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
+export class ClientSocket implements ServerFrameHandler {
+  private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.ws?.send(frame));
   private readonly liveness = new LivenessCheck(LIVENESS);
-  private readonly frameHandler: ServerFrameHandler;
   private readonly deadline: DialDeadline;
   private readonly ws: WebSocket | null;
   /** Resolves when the connection has ended and no socket and no timer of it is left. */
@@ -100,13 +95,6 @@ export class ClientSocket {
     private readonly options: ClientSocketOptions,
     private readonly events: ClientSocketEvents,
   ) {
-    this.frameHandler = {
-      onWelcome: (welcome) => this.onWelcome(welcome),
-      onResponse: (requestId, response) => this.onResponse(requestId, response),
-      onWatchMessage: (watchId, message) => {
-        if (!this.closed) this.events.onWatchMessage(watchId, message);
-      },
-    };
     const dialled = options.pipe === undefined ? address : NO_NAME;
     this.deadline = new DialDeadline(dialled, options.handshakeTimeoutMs, (reason) =>
       this.fail(unavailable(`${address} ${reason}`)),
@@ -219,14 +207,16 @@ export class ClientSocket {
     this.checked?.heard();
     try {
       if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'a text message');
-      decodeServerFrame(bytes, this.frameHandler);
+      decodeServerFrame(bytes, this);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
       this.fail(new KvdError(error.code, `${this.address}: ${error.message}`), CLOSE.badFrame);
     }
   }
 
-  private onWelcome(welcome: Welcome): void {
+  // What the replica sends
+
+  onWelcome(welcome: Welcome): void {
     if (this.closed) return;
     const { clusterId = '' } = this.options;
     if (clusterId !== '' && welcome.clusterId !== '' && welcome.clusterId !== clusterId) {
@@ -239,16 +229,16 @@ export class ClientSocket {
     this.events.onWelcome(welcome);
   }
 
-  private onResponse(requestId: number, response: Response): void {
+  onWatchMessage(watchId: number, message: WatchMessage): void {
+    if (!this.closed) this.events.onWatchMessage(watchId, message);
+  }
+
+  onResponse(requestId: number, response: Response): void {
     if (this.closed) return;
     if (requestId !== 0) this.events.onResponse(requestId, response);
     else if (response.type === 'error') {
       this.fail(new KvdError(response.code, `${this.address}: ${response.message}`, response.outcome));
     }
-  }
-
-  private sendFrame(frame: Uint8Array): void {
-    this.ws?.send(frame);
   }
 
   private fail(error: KvdError, code?: number): void {

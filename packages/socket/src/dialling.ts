@@ -4,7 +4,7 @@
  * slow or broken, the last known address is used. Time spent on the look-up does not count against the other
  * end.
  */
-import { type LookupAddress, type LookupOptions, lookup } from 'node:dns';
+import { lookup, type LookupAddress, type LookupOptions } from 'node:dns';
 import { isIP, type LookupFunction } from 'node:net';
 
 /**

@@ -1,6 +1,6 @@
-export { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from './client-socket.js';
+export * from './client-socket.js';
 export { type TlsDialler, tlsDialler, type TlsOptions } from './client-tls.js';
-export { LivenessCheck, type CheckedConnection, type LivenessLimits } from './liveness.js';
+export * from './liveness.js';
 export { DialDeadline } from './dialling.js';
 export { FrameCoalescer } from './frame-coalescer.js';
 export { exactSteadyMs, steadyMs } from './steady-clock.js';

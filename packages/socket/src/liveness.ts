@@ -29,18 +29,8 @@ export interface LivenessLimits {
   readonly unfinishedBytesMax: number;
 }
 
-/** A connection that is being checked. */
-export interface CheckedConnection {
-  /** Has part of a long message come in, or part of one gone out, since the last call? */
-  isMoving(): boolean;
-  /** To be called for every received message. Pings and pongs are noticed without it. */
-  heard(): void;
-  /** Ends the checks, as when the connection has ended. */
-  remove(): void;
-}
-
 export class LivenessCheck {
-  private readonly entries = new Set<Entry>();
+  private readonly entries = new Set<CheckedConnection>();
   private readonly timer: NodeJS.Timeout;
 
   constructor(private readonly limits: LivenessLimits) {
@@ -53,9 +43,7 @@ export class LivenessCheck {
    * connection.
    */
   add(ws: WebSocket, socket: Duplex, onDead: (reason: string) => void): CheckedConnection {
-    const entry = new Entry(ws, socket instanceof Socket ? socket : null, onDead, (e) =>
-      this.entries.delete(e),
-    );
+    const entry = new CheckedConnection(ws, socket instanceof Socket ? socket : null, onDead, this.entries);
     this.entries.add(entry);
     return entry;
   }
@@ -84,7 +72,8 @@ export class LivenessCheck {
   }
 }
 
-class Entry implements CheckedConnection {
+/** A connection that is being checked. */
+export class CheckedConnection {
   private signOfLife = true;
   private silentTicks = 0;
   /** Bytes read until the last sign of life. */
@@ -98,7 +87,7 @@ class Entry implements CheckedConnection {
     private readonly ws: WebSocket,
     private readonly socket: Socket | null,
     private readonly onDead: (reason: string) => void,
-    private readonly onRemoved: (entry: Entry) => void,
+    private readonly all: Set<CheckedConnection>,
   ) {
     this.readAtSign = socket?.bytesRead ?? 0;
     ws.on('ping', () => this.heard());
@@ -113,11 +102,13 @@ class Entry implements CheckedConnection {
     return this.socket === null ? 0 : this.socket.bytesRead - this.readAtSign;
   }
 
+  /** To be called for every received message. Pings and pongs are noticed without it. */
   heard(): void {
     this.signOfLife = true;
     this.readAtSign = this.socket?.bytesRead ?? 0;
   }
 
+  /** Has part of a long message come in, or part of one gone out, since the last call? */
   isMoving(): boolean {
     const { readBytes, leftBytes, hadWaiting } = this.asked;
     const { bytesRead = 0, writableLength = 0 } = this.socket ?? {};
@@ -125,12 +116,13 @@ class Entry implements CheckedConnection {
     return (this.unfinishedBytes > 0 && bytesRead > readBytes) || (hadWaiting && this.leftBytes > leftBytes);
   }
 
+  /** Ends the checks, as when the connection has ended. */
   remove(): void {
-    this.onRemoved(this);
+    this.all.delete(this);
   }
 
   dead(reason: string): void {
-    this.onRemoved(this);
+    this.remove();
     this.onDead(reason);
   }
 

@@ -7,7 +7,10 @@
  */
 import type { LookupFunction } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
-import { type ClientOptions, WebSocket } from 'ws';
+import { type ClientOptions, type ServerOptions, WebSocket } from 'ws';
+import type { Duplex } from 'node:stream';
+import type { IncomingMessage } from 'node:http';
+import { KvdError } from '@kvd/protocol';
 import type { DialDeadline } from './dialling.js';
 
 /** Codes of close frames, which WIRE.md lists. 4000 to 4999 are free for applications. */
@@ -31,18 +34,21 @@ export type CloseCode = (typeof CLOSE)[keyof typeof CLOSE];
 /** Highest length of the reason in a close frame. */
 const REASON_BYTES_MAX = 123;
 /** How long to wait for the other end's close frame. */
-export const CLOSE_TIMEOUT_MS = 2_000;
+const CLOSE_TIMEOUT_MS = 2_000;
+const BOTH_ENDS = { perMessageDeflate: false, maxFragments: 1, closeTimeout: CLOSE_TIMEOUT_MS };
+
+export function serverOptions(maxPayload: number): ServerOptions {
+  return { ...BOTH_ENDS, maxPayload, noServer: true, clientTracking: false };
+}
 
 export function clientOptions(
   maxPayload: number,
   { lookup }: DialDeadline,
 ): ClientOptions & { closeTimeout: number; lookup: LookupFunction } {
   return {
-    lookup,
-    perMessageDeflate: false,
+    ...BOTH_ENDS,
     maxPayload,
-    maxFragments: 1,
-    closeTimeout: CLOSE_TIMEOUT_MS,
+    lookup,
     // The mask protects proxies from scripts in a browser, and neither is used here. With a mask of zeros,
     // neither end has to change the bytes.
     generateMask: (mask) => mask.fill(0),
@@ -76,4 +82,34 @@ export function closeReason(text: string): string {
 export function asBytes(data: Buffer | ArrayBuffer | Buffer[]): Uint8Array {
   if (Buffer.isBuffer(data)) return data;
   return Array.isArray(data) ? Buffer.concat(data) : new Uint8Array(data);
+}
+
+/** Answers an upgrade request with status 503 and ends its connection. */
+export function refuseUpgrade(socket: Duplex, reason: string): void {
+  // The HTTP server no longer handles errors of a socket that it has handed over.
+  socket.on('error', () => socket.destroy());
+  socket.end(
+    `HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\n` +
+      `Content-Length: ${Buffer.byteLength(reason)}\r\n\r\n${reason}`,
+    () => socket.destroy(),
+  );
+}
+
+/** HOST:PORT of the other end. */
+export function remoteAddressOf({ socket }: IncomingMessage): string {
+  return `${socket.remoteAddress ?? ''}:${socket.remotePort ?? 0}`;
+}
+
+/**
+ * The error by which a received message is refused.
+ * @throws the same error if it is a fault of this process
+ */
+export function asRefusal(error: unknown): KvdError {
+  if (error instanceof KvdError && error.code !== 'KVD_INTERNAL') return error;
+  throw error;
+}
+
+export function closeCodeOf({ code }: KvdError): CloseCode {
+  if (code === 'KVD_PROTOCOL_VERSION') return CLOSE.protocolVersion;
+  return code === 'KVD_WRONG_CLUSTER' ? CLOSE.wrongCluster : CLOSE.badFrame;
 }

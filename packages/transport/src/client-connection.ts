@@ -24,6 +24,7 @@ import {
   type Request,
   type Response,
   type TokenId,
+  WATCHES_PER_CONNECTION_MAX,
   type WatchMessage,
   type WatchRequest,
   type Welcome,
@@ -32,9 +33,11 @@ import type { ReplySink, WatchSink } from '@kvd/replica';
 import { WebSocket } from 'ws';
 import {
   asBytes,
+  asRefusal,
   type CheckedConnection,
   CLOSE,
   type CloseCode,
+  closeCodeOf,
   closeReason,
   FrameCoalescer,
   type LivenessCheck,
@@ -43,17 +46,32 @@ import {
 /** Refusals for lack of rights, which are logged. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set(['KVD_UNAUTHENTICATED', 'KVD_FORBIDDEN']);
 
-export interface ClientConnectionLimits {
+const MIB = 1024 * 1024;
+
+export const DEFAULT_CLIENT_LISTENER_LIMITS = {
+  /** Connections at once. One more is refused with HTTP status 503. */
+  connectionsMax: 10_000,
   /** Time from the upgrade to the hello. */
-  readonly handshakeMs: number;
-  /** Unanswered requests of the connection, and their bytes. One more is answered with KVD_OVERLOADED. */
-  readonly requestsMax: number;
-  readonly requestBytesMax: number;
-  /** Watches of the connection. One more is ended with KVD_OVERLOADED. */
-  readonly watchesMax: number;
-  readonly bufferedSoftBytes: number;
-  readonly bufferedHardBytes: number;
-}
+  handshakeMs: 5_000,
+  /** Unanswered requests of a connection, and their bytes. One more is answered with KVD_OVERLOADED. */
+  requestsMax: 16_384,
+  requestBytesMax: 64 * MIB,
+  /** Watches of a connection. One more is ended with KVD_OVERLOADED. */
+  watchesMax: WATCHES_PER_CONNECTION_MAX,
+  /** Bytes of unanswered requests over all connections. */
+  allRequestBytesMax: 256 * MIB,
+  bufferedSoftBytes: 4 * MIB,
+  bufferedHardBytes: 64 * MIB,
+  /** Interval at which a repeated line is logged. */
+  logIntervalMs: 1_000,
+  // These are LivenessLimits.
+  tickMs: 1_000,
+  pingAfterMs: 15_000,
+  silentMaxMs: 45_000,
+  unfinishedBytesMax: 256 * MIB,
+};
+
+export type ClientListenerLimits = Readonly<Record<keyof typeof DEFAULT_CLIENT_LISTENER_LIMITS, number>>;
 
 /** A client's connection. */
 export interface ClientSink extends ReplySink, WatchSink {
@@ -81,7 +99,7 @@ export interface ClientRequestHandler {
 
 /** The listener, as its connections use it. */
 export interface ClientConnectionHost {
-  readonly limits: ClientConnectionLimits;
+  readonly limits: ClientListenerLimits;
   readonly liveness: LivenessCheck;
   readonly handler: ClientRequestHandler;
   /** What the replica currently knows of itself and the cluster. */
@@ -175,8 +193,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onRequest(requestId: number, request: Request): void {
-    if (this.isOver()) return;
-    if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', 'a request before the hello');
+    if (!this.takes('a request')) return;
     if (this.unanswered.has(requestId))
       throw new KvdError('KVD_BAD_FRAME', `request id ${requestId} is in use`);
     const bytes = request.type === 'mutate' ? request.command.length : 0;
@@ -191,19 +208,18 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onInvalidRequest(requestId: number, error: KvdError): void {
-    if (this.isOver()) return;
-    if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', 'a request before the hello');
+    if (!this.takes('a request')) return;
     this.answer(requestId, errorResponse(error.code, error.message));
   }
 
   onInvalidWatch(watchId: number, { code, message }: KvdError): void {
-    if (this.isOver()) return;
+    if (!this.takes('a watch')) return;
     this.beginWatch(watchId);
     this.tell(watchId, { type: 'ended', code, message, resumeRevision: 0 });
   }
 
   onWatch(watchId: number, request: WatchRequest): void {
-    if (this.isOver()) return;
+    if (!this.takes('a watch')) return;
     const { watchesMax } = this.listener.limits;
     const isFull = this.watches.size >= watchesMax;
     this.beginWatch(watchId);
@@ -217,14 +233,12 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   private beginWatch(watchId: number): void {
-    if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', 'a watch before the hello');
     if (this.watches.has(watchId)) throw new KvdError('KVD_BAD_FRAME', `watch id ${watchId} is in use`);
     this.watches.add(watchId);
   }
 
   onUnwatch(watchId: number): void {
-    if (this.isOver()) return;
-    if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', 'an unwatch before the hello');
+    if (!this.takes('an unwatch')) return;
     // The watch may have ended while the client's message was under way.
     if (this.watches.delete(watchId)) this.listener.handler.onUnwatch(this, watchId);
   }
@@ -234,7 +248,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (this.phase === 'closed') return;
     this.coalescer.push(encodeResponse(0, errorResponse(error.code, error.message)));
     this.listener.logOf('warn', 'client-refused', this, `${error.code}: ${error.message}`);
-    this.end(closeCodeOf(error.code), error.message);
+    this.end(closeCodeOf(error), error.message);
   }
 
   /** Sends what waits and ends the connection. */
@@ -243,6 +257,12 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.coalescer.flush();
     this.ws.close(code, closeReason(reason));
     this.closed(reason);
+  }
+
+  /** False when the connection is over. @throws KvdError KVD_BAD_FRAME: there was no hello yet */
+  private takes(what: string): boolean {
+    if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', `${what} before the hello`);
+    return this.phase === 'open';
   }
 
   private isOver(): boolean {
@@ -256,8 +276,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
       if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'a text message');
       decodeClientFrame(bytes, this);
     } catch (error) {
-      if (!(error instanceof KvdError) || error.code === 'KVD_INTERNAL') throw error;
-      this.refuse(error);
+      this.refuse(asRefusal(error));
     }
     this.holdBack();
   }
@@ -350,10 +369,4 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.listener.logOf('debug', 'client-closed', this, reason);
     this.listener.forget(this);
   }
-}
-
-function closeCodeOf(code: ErrorCode): CloseCode {
-  if (code === 'KVD_PROTOCOL_VERSION') return CLOSE.protocolVersion;
-  if (code === 'KVD_WRONG_CLUSTER') return CLOSE.wrongCluster;
-  return CLOSE.badFrame;
 }

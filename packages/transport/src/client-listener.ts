@@ -4,52 +4,18 @@
  */
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
-import {
-  CLIENT_FRAME_BYTES_MAX,
-  encodeWelcome,
-  type TokenId,
-  WATCHES_PER_CONNECTION_MAX,
-  type Welcome,
-} from '@kvd/protocol';
+import { CLIENT_FRAME_BYTES_MAX, encodeWelcome, type TokenId, type Welcome } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import { WebSocketServer } from 'ws';
+import { CLOSE, LivenessCheck, refuseUpgrade, remoteAddressOf, serverOptions } from '@kvd/socket';
 import {
   ClientConnection,
   type ClientConnectionHost,
-  type ClientConnectionLimits,
+  type ClientListenerLimits,
   type ClientRequestHandler,
+  DEFAULT_CLIENT_LISTENER_LIMITS,
 } from './client-connection.js';
-import { CLOSE, LivenessCheck, type LivenessLimits } from '@kvd/socket';
-import { LogLimiter } from './log-limiter.js';
-import { RefusalLog } from './refusal-log.js';
-import { refuseUpgrade, serverOptions } from './upgrade.js';
-
-export interface ClientListenerLimits extends ClientConnectionLimits, LivenessLimits {
-  /** Connections at once. One more is refused with HTTP status 503. */
-  readonly connectionsMax: number;
-  /** Bytes of unanswered requests over all connections. */
-  readonly allRequestBytesMax: number;
-  /** Interval at which a repeated line is logged. */
-  readonly logIntervalMs: number;
-}
-
-const MIB = 1024 * 1024;
-
-export const DEFAULT_CLIENT_LISTENER_LIMITS: ClientListenerLimits = {
-  connectionsMax: 10_000,
-  handshakeMs: 5_000,
-  requestsMax: 16_384,
-  requestBytesMax: 64 * MIB,
-  watchesMax: WATCHES_PER_CONNECTION_MAX,
-  allRequestBytesMax: 256 * MIB,
-  bufferedSoftBytes: 4 * MIB,
-  bufferedHardBytes: 64 * MIB,
-  tickMs: 1_000,
-  pingAfterMs: 15_000,
-  silentMaxMs: 45_000,
-  unfinishedBytesMax: 256 * MIB,
-  logIntervalMs: 1_000,
-};
+import { LogLimiter, RefusalLog } from './log-limits.js';
 
 /** Lines about what one token was refused, in logIntervalMs. */
 const REFUSAL_LINES_MAX = 10;
@@ -120,10 +86,9 @@ export class ClientListener implements ClientConnectionHost {
       return;
     }
     const token = this.options.tokenOf(request);
-    const remoteAddress = `${request.socket.remoteAddress ?? ''}:${request.socket.remotePort ?? 0}`;
     this.server.handleUpgrade(request, socket, head, (ws) => {
       this.accepted += 1;
-      this.connections.add(new ClientConnection(this, ws, socket, remoteAddress, token));
+      this.connections.add(new ClientConnection(this, ws, socket, remoteAddressOf(request), token));
     });
   }
 

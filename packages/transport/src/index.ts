@@ -1,15 +1,6 @@
-export {
-  ClientListener,
-  type ClientListenerLimits,
-  type ClientListenerOptions,
-  type ClientListenerStats,
-  DEFAULT_CLIENT_LISTENER_LIMITS,
-} from './client-listener.js';
-export type { ClientRequestHandler } from './client-connection.js';
-export { LogLimiter } from './log-limiter.js';
-export type { PeerSaid } from './peer-handshake.js';
-export { DEFAULT_PEER_LIMITS, type PeerLimits } from './peer-limits.js';
-export type { PeerTls } from './peer-tls.js';
-export { PeerMesh, type PeerMeshOptions, type PeerStats } from './peer-mesh.js';
-export { RefusalLog } from './refusal-log.js';
+export * from './client-connection.js';
+export * from './client-listener.js';
+export * from './log-limits.js';
+export * from './peer-mesh.js';
+export { DEFAULT_PEER_LIMITS, type PeerLimits, type PeerSaid, type PeerTls } from './peer-rules.js';
 export type { TwinReport } from './twins.js';

@@ -7,27 +7,30 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
 import { FOUNDING_BYTES_MAX, KvdError } from '@kvd/protocol';
-import { decodePeerHello, encodePeerHello } from '@kvd/replica';
+import { decodePeerHello, DIALLED_HEADER, encodePeerHello, LEVEL_HEADER } from '@kvd/replica';
 import type { WebSocket } from 'ws';
 import {
   asBytes,
+  asRefusal,
+  type CheckedConnection,
   CLOSE,
   type CloseCode,
+  closeCodeOf,
   closeReason,
-  type LivenessCheck,
-  type CheckedConnection,
+  remoteAddressOf,
 } from '@kvd/socket';
-import { checkPeerHello, type PeerSaid, type Refusal } from './peer-handshake.js';
-import type { PeerLimits } from './peer-limits.js';
-import { checkCertificate, type PeerTls } from './peer-tls.js';
+import type { IncomingMessage } from 'node:http';
+import {
+  checkCertificate,
+  checkPeerHello,
+  numberIn,
+  type PeerHost,
+  type PeerSaid,
+  type Refusal,
+} from './peer-rules.js';
 
 /** What an inlet needs of the mesh it belongs to. */
-export interface PeerInletHost {
-  readonly limits: PeerLimits;
-  readonly liveness: LivenessCheck;
-  /** Null: without TLS. */
-  readonly tls: PeerTls | null;
-  hello(): PeerSaid;
+export interface PeerInletHost extends PeerHost {
   /** Checks a peer whose hello is valid. Returns why it is refused all the same, or null. */
   admit(peer: Identity): Refusal | null;
   onProven(socket: Duplex): void;
@@ -39,7 +42,6 @@ export interface PeerInletHost {
   onFrame(peer: Identity, bytes: Uint8Array): void;
   /** Called once, also when there was no handshake. */
   onClosed(inlet: PeerInlet): void;
-  log(level: 'warn' | 'error', event: string, about: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
 /** More does not wait for a peer that does not read. */
@@ -59,6 +61,11 @@ export class PeerInlet {
   /** The hello of the peer. */
   theirs: PeerSaid | null = null;
   private closing = false;
+  private readonly remoteAddress: string;
+  /** The highest level that the peer understands. */
+  private readonly level: number;
+  /** The id that the peer has dialled; 0: not known. */
+  private readonly dialled: number;
   /** When isAlive() last found that more had come in. */
   private seen: { readonly bytesRead: number | undefined; readonly atMs: number } = { bytesRead: 0, atMs: 0 };
   private readonly checked: CheckedConnection;
@@ -68,12 +75,11 @@ export class PeerInlet {
     private readonly host: PeerInletHost,
     private readonly ws: WebSocket,
     private readonly socket: Duplex,
-    private readonly remoteAddress: string,
-    /** The highest level that the peer understands. */
-    private readonly level: number,
-    /** The id that the peer has dialled; 0: not known. */
-    private readonly dialled: number,
+    request: IncomingMessage,
   ) {
+    this.remoteAddress = remoteAddressOf(request);
+    this.level = numberIn(request.headers, LEVEL_HEADER);
+    this.dialled = numberIn(request.headers, DIALLED_HEADER);
     this.checked = host.liveness.add(ws, socket, (reason) => {
       this.log('warn', 'peer-silent', reason);
       ws.terminate();
@@ -94,8 +100,7 @@ export class PeerInlet {
 
   /** Returns false if the frame was dropped. */
   sendAhead(bytes: Uint8Array): boolean {
-    if (this.closing || this.ws.readyState !== this.ws.OPEN) return false;
-    if (this.ws.bufferedAmount > AHEAD_BYTES_MAX) return false;
+    if (!this.isOpen || this.ws.bufferedAmount > AHEAD_BYTES_MAX) return false;
     this.ws.send(bytes);
     return true;
   }
@@ -174,11 +179,8 @@ export class PeerInlet {
       if (this.peer === null) this.onHello({ ...decodePeerHello(bytes), level: this.level, clusterLevel: 0 });
       else if (!this.isMuted) this.host.onFrame(this.peer, bytes);
     } catch (error) {
-      if (!(error instanceof KvdError) || error.code === 'KVD_INTERNAL') throw error;
-      this.refuse(
-        error.code === 'KVD_PROTOCOL_VERSION' ? CLOSE.protocolVersion : CLOSE.badFrame,
-        error.message,
-      );
+      const bad = asRefusal(error);
+      this.refuse(closeCodeOf(bad), bad.message);
     }
   }
 

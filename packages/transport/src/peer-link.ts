@@ -12,34 +12,34 @@
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { KvdError, PEER_FRAME_BYTES_MAX, whyNoTls } from '@kvd/protocol';
+import { PEER_FRAME_BYTES_MAX, whyNoTls } from '@kvd/protocol';
 import { decodePeerHello, DIALLED_HEADER, encodePeerHello, LEVEL_HEADER } from '@kvd/replica';
 import { WebSocket } from 'ws';
 import {
   asBytes,
+  asRefusal,
+  type CheckedConnection,
   clientOptions,
   CLOSE,
   type CloseCode,
+  closeCodeOf,
   closeReason,
-  type LivenessCheck,
   DialDeadline,
   dialWebSocket,
   FrameCoalescer,
-  type CheckedConnection,
 } from '@kvd/socket';
-import { checkPeerHello, levelIn, type PeerSaid } from './peer-handshake.js';
-import type { PeerLimits } from './peer-limits.js';
-import { checkCertificate, type PeerTls } from './peer-tls.js';
+import {
+  checkCertificate,
+  checkPeerHello,
+  numberIn,
+  type PeerHost,
+  type PeerSaid,
+  type PeerTls,
+} from './peer-rules.js';
 
 /** What a link needs of the mesh it belongs to. */
-export interface PeerLinkHost {
-  readonly limits: PeerLimits;
-  readonly liveness: LivenessCheck;
+export interface PeerLinkHost extends PeerHost {
   readonly random: () => number;
-  /** Null: without TLS. */
-  readonly tls: PeerTls | null;
-  /** This replica's hello, as of now. */
-  hello(): PeerSaid;
   /**
    * An urgent message came back on the link.
    *
@@ -50,13 +50,6 @@ export interface PeerLinkHost {
   onTwin(reason: string): void;
   /** Another replica of this cluster answered than the one that was dialled. */
   onOther(peer: PeerSaid, address: string): void;
-  /** `about`: lines with the same event and the same `about` are repeats, which are limited. */
-  log(
-    level: 'info' | 'warn' | 'error',
-    event: string,
-    about: string,
-    fields: Readonly<Record<string, unknown>>,
-  ): void;
 }
 
 type State =
@@ -70,30 +63,21 @@ type State =
     }
   | { readonly phase: 'closed' };
 
-/** Counts for one peer since it was first known, over all its connections. */
-export interface PeerCounts {
+/** What is counted for one peer since it was first known, over all its connections. */
+export const NOTHING_COUNTED = {
   /** A frame is one ws message, which holds one or more messages of the protocol. */
-  framesSent: number;
-  messagesSent: number;
-  bytesSent: number;
-  framesReceived: number;
-  messagesReceived: number;
-  bytesReceived: number;
-  /** Messages that were dropped because the link was down, and because too much was waiting. */
-  droppedDown: number;
-  droppedFull: number;
-}
-
-export const NOTHING_COUNTED: Readonly<PeerCounts> = {
   framesSent: 0,
   messagesSent: 0,
   bytesSent: 0,
   framesReceived: 0,
   messagesReceived: 0,
   bytesReceived: 0,
+  /** Messages that were dropped because the link was down, and because too much was waiting. */
   droppedDown: 0,
   droppedFull: 0,
 };
+
+export type PeerCounts = typeof NOTHING_COUNTED;
 
 /** With this much on its way the link is late. At 1 MB a second it takes 65 ms. */
 const LATE_BYTES = 64 * 1024;
@@ -234,7 +218,7 @@ export class PeerLink {
     let level = 0;
     ws.on('upgrade', (response) => {
       socket = response.socket;
-      level = levelIn(response.headers);
+      level = numberIn(response.headers, LEVEL_HEADER);
     });
     ws.on('open', () => {
       if (!this.isCurrent(ws) || socket === null) return;
@@ -277,12 +261,13 @@ export class PeerLink {
   }
 
   private wait(): State {
-    if (this.triesPlain) return { phase: 'waiting', timer: setTimeout(() => (this.state = this.dial()), 0) };
+    const dial = (): State => (this.state = this.dial());
+    if (this.triesPlain) return { phase: 'waiting', timer: setTimeout(dial, 0) };
     const { backoffMinMs, backoffMaxMs } = this.host.limits;
     const fullMs = Math.min(backoffMaxMs, backoffMinMs * 2 ** Math.min(this.failures, 16));
     this.failures += 1;
     const pauseMs = fullMs * (0.5 + this.host.random() / 2);
-    return { phase: 'waiting', timer: setTimeout(() => (this.state = this.dial()), pauseMs) };
+    return { phase: 'waiting', timer: setTimeout(dial, pauseMs) };
   }
 
   /** The peer's hello comes first, and later only what is urgent. */
@@ -297,9 +282,8 @@ export class PeerLink {
       }
       peer = { ...decodePeerHello(bytes), level, clusterLevel: 0 };
     } catch (error) {
-      if (!(error instanceof KvdError) || error.code === 'KVD_INTERNAL') throw error;
-      const code = error.code === 'KVD_PROTOCOL_VERSION' ? CLOSE.protocolVersion : CLOSE.badFrame;
-      this.refuse(ws, code, error.message);
+      const bad = asRefusal(error);
+      this.refuse(ws, closeCodeOf(bad), bad.message);
       return;
     }
     const { tls } = this.host;

@@ -22,15 +22,19 @@ import {
   type TransportHandler,
 } from '@kvd/replica';
 import { WebSocketServer } from 'ws';
-import { CLOSE, LivenessCheck } from '@kvd/socket';
-import { LogLimiter } from './log-limiter.js';
+import { CLOSE, LivenessCheck, refuseUpgrade, serverOptions } from '@kvd/socket';
+import { LogLimiter } from './log-limits.js';
 import { PeerInlet, type PeerInletHost } from './peer-inlet.js';
-import { DEFAULT_PEER_LIMITS, type PeerLimits } from './peer-limits.js';
+import {
+  DEFAULT_PEER_LIMITS,
+  hasCertificate,
+  type PeerLimits,
+  type PeerSaid,
+  type PeerTls,
+  type Refusal,
+} from './peer-rules.js';
 import { NOTHING_COUNTED, type PeerCounts, PeerLink, type PeerLinkHost } from './peer-link.js';
-import { dialledIn, levelIn, type PeerSaid, type Refusal } from './peer-handshake.js';
-import { hasCertificate, type PeerTls } from './peer-tls.js';
 import { type TwinReport, Twins } from './twins.js';
-import { refuseUpgrade, serverOptions } from './upgrade.js';
 
 export interface PeerMeshOptions {
   readonly identity: Identity;
@@ -111,7 +115,7 @@ export class PeerMesh implements Transport {
         if (inlet.theirs !== null) this.listen(peer, inlet.theirs);
         if (isLost) options.handler.onTwinGone(peer);
       },
-      log: (level, event, about, fields) => this.host.log(level, event, about, fields),
+      log: (...line) => this.host.log(...line),
     });
     this.server.on('headers', (headers) => headers.push(`${LEVEL_HEADER}: ${this.host.hello().level}`));
   }
@@ -212,18 +216,8 @@ export class PeerMesh implements Transport {
       refuseUpgrade(socket, reason);
       return;
     }
-    const remoteAddress = `${request.socket.remoteAddress ?? ''}:${request.socket.remotePort ?? 0}`;
     this.server.handleUpgrade(request, socket, head, (ws) => {
-      this.inlets.add(
-        new PeerInlet(
-          this.host,
-          ws,
-          socket,
-          remoteAddress,
-          levelIn(request.headers),
-          dialledIn(request.headers),
-        ),
-      );
+      this.inlets.add(new PeerInlet(this.host, ws, socket, request));
     });
   }
 

@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { RefusalLog } from '../src/refusal-log.js';
+import { RefusalLog } from '../src/log-limits.js';
 
 test('a client that is refused a thousand things fills a few lines, and the last one says how many', async (t) => {
   const lines: Readonly<Record<string, unknown>>[] = [];

@@ -14,7 +14,6 @@ import {
   type Welcome,
 } from '@kvd/protocol';
 import { Link, type OpenSocket } from './link.js';
-import { refuseOtherCluster } from './other-endpoints.js';
 import { Roster } from './roster.js';
 
 export interface ConnectorHost {
@@ -68,7 +67,7 @@ export class Connector implements SenderHost<Link> {
   private closed = false;
 
   constructor(
-    private readonly options: ConnectorOptions,
+    readonly options: ConnectorOptions,
     private readonly host: ConnectorHost,
     private readonly now: () => number,
   ) {
@@ -141,14 +140,6 @@ export class Connector implements SenderHost<Link> {
   useful(link: Link, nowMs: number): void {
     link.usefulMs = nowMs;
     this.rotations = 0;
-  }
-
-  /** Called once the first replica has answered. @throws KvdError KVD_WRONG_CLUSTER as refuseOtherCluster() */
-  async compareEndpoints(): Promise<void> {
-    const { endpoints, openSocket, name, handshakeTimeoutMs } = this.options;
-    const { address = '', welcome = null, token = '' } = this.current ?? {};
-    const socketOptions = { name, handshakeTimeoutMs, token };
-    if (welcome !== null) await refuseOtherCluster(endpoints, address, welcome, openSocket, socketOptions);
   }
 
   /** Is the first look-up of some replica's name still under way? */

@@ -1,6 +1,8 @@
 /** Waits until a new client is connected, or certainly cannot be. */
-import { type ErrorCode, KvdError, withCause } from '@kvd/protocol';
+import { type ErrorCode, KvdError, type Welcome, withCause } from '@kvd/protocol';
+import type { ClientSocketOptions } from '@kvd/socket';
 import { type Connector, HELD_UP_MS } from './connector.js';
+import type { OpenSocket } from './link.js';
 
 const LOOK_EVERY_MS = 5;
 /** With these codes a replica refuses a client for good. */
@@ -45,6 +47,7 @@ export async function firstConnection(
     if (failure !== null) throw failure;
     await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS));
   }
+  await refuseOtherCluster(connector);
 }
 
 /**
@@ -78,4 +81,55 @@ function failureOf(
       : '';
   const code = isRefused ? refusal : 'KVD_UNAVAILABLE';
   return new KvdError(code, `${text} (${details.join('; ')})${hint}`, 'not-done');
+}
+
+/** An endpoint that is silent for longer does not hold up the program. */
+const OTHERS_SILENT_MS = 300;
+
+/**
+ * Looks whether the endpoints that a new client was given belong to one cluster. A replica that lost its disk may have
+ * founded another one at the address of a member.
+ *
+ * Asks the endpoints that are no members of the cluster whose replica is in use. Usually there are
+ * none. Warns of an endpoint that merely belongs to another cluster.
+ *
+ * @throws KvdError KVD_WRONG_CLUSTER: another cluster has a member at its address, or more of the endpoints
+ */
+async function refuseOtherCluster({ current, options: given }: Connector): Promise<void> {
+  if (!current?.welcome) return;
+  const { address, token } = current;
+  const { clusterId, members } = current.welcome;
+  const { endpoints, openSocket, name, handshakeTimeoutMs } = given;
+  const options = { name, handshakeTimeoutMs, token };
+  const known = new Set([address, ...members.map((member) => member.address)]);
+  const asked = clusterId === '' ? [] : endpoints.filter((endpoint) => !known.has(endpoint));
+  const answers = await Promise.all(asked.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
+  const others = asked.filter((_, i) => ![undefined, '', clusterId].includes(answers[i]?.clusterId));
+  if (others.length === 0) return;
+  const message = `${others.join(', ')}: this is another cluster than at ${address}; give the endpoints of one`;
+  const isClaimed = answers.some(
+    (theirs) =>
+      theirs?.clusterId !== clusterId && theirs?.members.some((member) => member.address === address),
+  );
+  if (isClaimed || others.length * 2 > endpoints.length) throw new KvdError('KVD_WRONG_CLUSTER', message);
+  process.emitWarning(message);
+}
+
+/** Resolves with undefined when there is none. */
+function welcomeOf(
+  endpoint: string,
+  openSocket: OpenSocket,
+  options: ClientSocketOptions,
+): Promise<Welcome | undefined> {
+  return new Promise((resolve) => {
+    const end = (welcome?: Welcome): void => {
+      clearTimeout(timer);
+      socket.close();
+      resolve(welcome);
+    };
+    const none = (): void => end();
+    const timer = setTimeout(none, OTHERS_SILENT_MS);
+    const events = { onWelcome: end, onClosed: none, onResponse: none, onWatchMessage: none, onMoving: none };
+    const socket = openSocket(endpoint, options, events);
+  });
 }

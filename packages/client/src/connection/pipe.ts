@@ -26,13 +26,7 @@ export async function connectByPipe(
     new ClientSocket(
       address,
       { ...socketOptions, pipe: pathOf() },
-      {
-        onWelcome: (welcome) => events.onWelcome(withoutOthers(welcome, address)),
-        onResponse: (requestId, response) => events.onResponse(requestId, response),
-        onWatchMessage: (watchId, message) => events.onWatchMessage(watchId, message),
-        onMoving: () => events.onMoving(),
-        onClosed: (error) => events.onClosed(error),
-      },
+      { ...events, onWelcome: (welcome) => events.onWelcome(withoutOthers(welcome, address)) },
     );
   return KvdClient.connect({ ...options, endpoints: ADDRESS }, openSocket);
 }

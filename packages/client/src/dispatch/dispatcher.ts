@@ -105,7 +105,6 @@ export class Dispatcher {
     this.startSweeper();
     try {
       await firstConnection(this.connector, this.now, options);
-      await this.connector.compareEndpoints();
     } finally {
       this.connecting = false;
     }

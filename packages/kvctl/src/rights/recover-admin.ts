@@ -1,4 +1,4 @@
-/** Asks for a new admin token as the owner of a replica's machine (owner-request.ts in @kvd/protocol). */
+/** Asks for a new admin token as the owner of a replica's machine (tokens.ts in @kvd/protocol). */
 import { OWNER_REQUEST_FILE, type OwnerAnswer, type OwnerRequest, type TokenId } from '@kvd/protocol';
 import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

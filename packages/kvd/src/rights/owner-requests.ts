@@ -1,4 +1,4 @@
-/** Answers requests of the machine's owner for a new admin token (owner-request.ts in @kvd/protocol). */
+/** Answers requests of the machine's owner for a new admin token (tokens.ts in @kvd/protocol). */
 import {
   encodeCommand,
   NO_ORIGIN,

@@ -17,11 +17,12 @@ import {
   word,
 } from '../msgpack/codec.js';
 import {
+  hasChanged,
   operationResultCodec,
   resultPayloadBytes,
   type TxnOperationResult,
 } from '../operations/operations.js';
-import type { CommandResult, OperationOutcome } from './commands.js';
+import type { CommandResult, OperationOutcome, Revision } from './commands.js';
 
 /** Bytes of an operation's result, besides the key and value of an entry. */
 const PART_BYTES = 48;
@@ -113,4 +114,11 @@ export function resultBytesHint(result: CommandResult): number {
 /** About how many bytes the result of one operation takes. */
 export function partBytesHint(part: TxnOperationResult): number {
   return PART_BYTES + resultPayloadBytes(part);
+}
+
+/** The revision that a command made; 0: it changed nothing, or its result does not say. */
+export function revisionMade(result: CommandResult): Revision {
+  if (result.type === 'put') return result.revision;
+  if (result.type === 'deleted') return result.deleted > 0 ? result.revision : 0;
+  return result.type === 'txn' && result.results.some(hasChanged) ? result.revision : 0;
 }

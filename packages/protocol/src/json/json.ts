@@ -9,6 +9,7 @@ import { txnOperationJson } from '../operations/operations.js';
 import type { JournalEntry, Lease } from '../requests/responses.js';
 import type { KvEvent, RevisionEvents, RevisionNote } from '../requests/history.js';
 import { bytesField, entryJson, type JsonFields } from './entry-json.js';
+import { ERROR_CODES, type ErrorCode } from '../errors.js';
 
 export * from './entry-json.js';
 export { txnOperationJson };
@@ -99,4 +100,18 @@ export function outcomeJson(outcome: OperationOutcome): JsonFields {
   const { result } = outcome;
   if (result.type !== 'error') return { status: 'applied', result: resultJson(result) };
   return { status: 'applied', error: { code: result.code, message: result.message } };
+}
+
+/** Reads errors as kvd writes them over HTTP: {"code": "KVD_…", "message": "…"}. */
+export interface ErrorJson {
+  readonly code: ErrorCode;
+  readonly message: string;
+}
+
+/** Reads an error of kvd from JSON; null: it is something else. */
+export function readErrorJson(json: unknown): ErrorJson | null {
+  if (typeof json !== 'object' || json === null) return null;
+  const { code, message } = json as Readonly<Record<string, unknown>>;
+  const known = ERROR_CODES.find((each) => each === code);
+  return known === undefined ? null : { code: known, message: String(message) };
 }

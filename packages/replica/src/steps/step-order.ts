@@ -3,11 +3,9 @@
  * tests.
  *
  * Each replica tells its own steps in order, but by its own clock, some time later, and not always. So a step
- * waits here until its causes were shown (`step-order.ts`). If a cause does not come in time, it counts as lost, and
+ * waits here until its causes were shown (causesOf). If a cause does not come in time, it counts as lost, and
  * the step is marked `untold`.
  */
-
-export type { ToldStep } from './step-order.js';
 
 /** `at` is on one clock for all replicas, and later than every step that led to this one. */
 export type Ordered<S extends ToldStep> = S & {

@@ -1,7 +1,5 @@
-/**
- * Logs what clients were refused. Each client has a few lines in an interval, and none twice. If some were left out,
- * another line at its end says how many.
- */
+/** Bounds on what connections write to the log. */
+
 type Fields = Readonly<Record<string, unknown>>;
 
 interface Interval {
@@ -14,6 +12,10 @@ interface Interval {
 /** Further clients share their lines. */
 const CLIENTS_MAX = 1_024;
 
+/**
+ * Logs what clients were refused. Each client has a few lines in an interval, and none twice. If some were left out,
+ * another line at its end says how many.
+ */
 export class RefusalLog {
   readonly #log: (fields: Fields) => void;
   readonly #intervalMs: number;
@@ -56,5 +58,29 @@ export class RefusalLog {
     this.#intervals.delete(who);
     if (interval !== undefined && interval.leftOut > 0)
       this.#begin(who, '', interval.last, interval.leftOut - 1);
+  }
+}
+
+const KEYS_MAX = 256;
+
+/** Keeps repeated lines from filling the log: a refused peer, for instance, dials again and again. */
+export class LogLimiter {
+  private readonly lastMs = new Map<string, { atMs: number; suppressed: number }>();
+
+  constructor(private readonly intervalMs: number) {}
+
+  /**
+   * Returns null when a line with this key is to be left out, else how many were left out since the last one.
+   */
+  pass(key: string): number | null {
+    const nowMs = performance.now();
+    const last = this.lastMs.get(key);
+    if (last !== undefined && nowMs - last.atMs < this.intervalMs) {
+      last.suppressed += 1;
+      return null;
+    }
+    if (last === undefined && this.lastMs.size === KEYS_MAX) this.lastMs.clear();
+    this.lastMs.set(key, { atMs: nowMs, suppressed: 0 });
+    return last?.suppressed ?? 0;
   }
 }
