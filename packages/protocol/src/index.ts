@@ -63,7 +63,6 @@ export { needsOfCommand } from './rights/command-needs.js';
 export { ADMIN, ANY_TOKEN, BACKUP, type Need, NOTHING, range } from './rights/need.js';
 export * from './rights/tokens.js';
 export * from './rights/refusal.js';
-export { moreRights, password, roleRanges, tokenCodec, tokenFields } from './rights/rights-codec.js';
 export * from './shares.js';
 
 export * from './requests/frame-codec.js';

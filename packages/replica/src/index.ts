@@ -9,4 +9,4 @@ export { Replica } from './replica.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export { decodePeerFrame, decodePeerHello, encodePeerHello, encodePeerMessage } from './wire/peer-codec.js';
-export * from './wire/peer-messages.js';
+export * from './wire/peer-codec.js';

@@ -63,8 +63,7 @@ import { Steps } from './steps/steps.js';
 import { Tracer } from './ground.js';
 import { WatchHub } from './watches/watch-hub.js';
 import { WatchRights } from './watches/watch-rights.js';
-import { decodePeerFrame } from './wire/peer-codec.js';
-import type { PeerMessage } from './wire/peer-messages.js';
+import { decodePeerFrame, type PeerMessage } from './wire/peer-codec.js';
 
 const IS_STOPPING: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'the replica is stopping' };
 /** Ticks after the last request in which something may still be done, such as a flush or a late answer. */

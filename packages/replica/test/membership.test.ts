@@ -1,8 +1,17 @@
 /** What a leader does about the members, and what it does not. The test plays the rest of the replica. */
-import { type Configuration, type ConfigurationAt, type Identity, type Member, type PaxosNode, type ReplicaId, type Slot, ZERO_BALLOT } from '@kvd/paxos';
+import {
+  type Configuration,
+  type ConfigurationAt,
+  type Identity,
+  type Member,
+  type PaxosNode,
+  type ReplicaId,
+  type Slot,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
 import type { MemberChange, MembersReport, Response } from '@kvd/protocol';
 import { test } from 'tap';
-import type { PeerMessage, Report } from '../src/wire/peer-messages.js';
+import type { PeerMessage, Report } from '../src/wire/peer-codec.js';
 import { Membership } from '../src/membership/membership.js';
 import { Neighbours } from '../src/peers/neighbours.js';
 import { Pending } from '../src/requests/pending.js';
@@ -108,7 +117,11 @@ class Stage {
       neighbours: this.neighbours,
       levels: new Levels(level, self, this.neighbours, () => node as PaxosNode),
       tracer: new Tracer({ event: () => undefined }, 1),
-      ports: { log: { recovered: { promised: ZERO_BALLOT } }, transport: {}, state: { rights: { nameOf: () => '' } } },
+      ports: {
+        log: { recovered: { promised: ZERO_BALLOT } },
+        transport: {},
+        state: { rights: { nameOf: () => '' } },
+      },
       driver: live({ marker: () => this.marker }, { takesWrites: true, cutThrough: 0 }),
       keeper: live({ durableThrough: chosenThrough }),
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },

@@ -36,7 +36,7 @@ import { Levels } from '../src/membership/levels.js';
 import { Neighbours } from '../src/peers/neighbours.js';
 import { targetsAt } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
-import type { Forward } from '../src/wire/peer-messages.js';
+import type { MessageOf } from '../src/wire/peer-codec.js';
 import { type RequestHost, RequestServer } from '../src/requests/request-server.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
@@ -545,7 +545,7 @@ function requestsTo(leader: number): {
     levels: { whyTooNew: () => '' },
     neighbours: { of: () => [] },
     traffic: {
-      send: (_to: ReplicaId, { forwardId, request }: Forward) =>
+      send: (_to: ReplicaId, { forwardId, request }: MessageOf<'forward'>) =>
         forwards.push({ id: forwardId, request }) > 0,
     },
   };

@@ -3,7 +3,7 @@ import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot 
 import { test } from 'tap';
 import { referralFor, referralIn } from '../src/membership/witness-guard.js';
 import { Neighbours } from '../src/peers/neighbours.js';
-import type { Report } from '../src/wire/peer-messages.js';
+import type { Report } from '../src/wire/peer-codec.js';
 import type { MembershipHost } from '../src/membership/standing.js';
 
 const identity = (replicaId: ReplicaId): Identity => ({ replicaId, incarnation: `${replicaId}`.repeat(32) });

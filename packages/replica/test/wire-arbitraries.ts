@@ -1,6 +1,5 @@
 /** fast-check generators of everything that replicas send each other and keep in their logs. */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Message, Value } from '@kvd/paxos';
-import fc from 'fast-check';
 import {
   bytes,
   id,
@@ -14,7 +13,8 @@ import {
   value,
 } from '../../protocol/test/arbitraries.js';
 import { NO_LEADER } from '../src/wire/batch.js';
-import type { PeerMessage } from '../src/wire/peer-messages.js';
+import type { PeerMessage } from '../src/wire/peer-codec.js';
+import fc from 'fast-check';
 
 export const batch = record({
   ballot: fc.oneof(

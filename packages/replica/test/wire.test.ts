@@ -9,8 +9,6 @@ import {
   encodeCommand,
 } from '@kvd/protocol';
 import { decode, decodeMulti, encode } from '@msgpack/msgpack';
-import fc from 'fast-check';
-import t from 'tap';
 import { uint } from '../../protocol/test/arbitraries.js';
 import { hex, holds, unhex, utf8 } from '../../protocol/test/frames.js';
 import { decodeBatch, encodeBatch, peekBatchBallot } from '../src/wire/batch.js';
@@ -26,8 +24,10 @@ import {
   decodePeerHello,
   encodePeerHello,
   encodePeerMessage,
+  type PeerEnvelope,
 } from '../src/wire/peer-codec.js';
-import type { PeerEnvelope } from '../src/wire/peer-messages.js';
+import fc from 'fast-check';
+import t from 'tap';
 import * as gen from './wire-arbitraries.js';
 
 const BAD_FRAME = { code: 'KVD_BAD_FRAME' };

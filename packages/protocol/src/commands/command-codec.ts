@@ -62,13 +62,15 @@ import {
 } from './levels.js';
 import {
   moreRights,
+  NO_MORE,
+  NO_TOKEN,
   password,
   rangeGrant,
   rightsUpdate,
+  type TokenId,
   tokenName,
   tokenRights,
-} from '../rights/rights-codec.js';
-import { NO_MORE, NO_TOKEN, type TokenId } from '../rights/tokens.js';
+} from '../rights/tokens.js';
 import { checkTxn, levelOfTxn, txnBytesHint, txnFields } from './txn-codec.js';
 
 /** Headers and numbers of the longest command. */

@@ -42,8 +42,15 @@ import {
   Union,
   word,
 } from '../msgpack/codec.js';
-import { moreRights, roleRanges, tokenFields, tokenName } from '../rights/rights-codec.js';
-import type { AuthReport, Held, ReportedToken } from '../rights/tokens.js';
+import {
+  type AuthReport,
+  type Held,
+  heldCodec,
+  moreRights,
+  type ReportedToken,
+  roleCodec,
+  tokenFields,
+} from '../rights/tokens.js';
 import { historyBytesHint, positionCodec, revision, revisionCodec } from './history.js';
 import { JOB_STATES, type JobState } from '../operations/move-job.js';
 import type { CommandResult, Entry, Revision } from '../commands/commands.js';
@@ -95,13 +102,7 @@ const entry: Codec<{ readonly type: 'entry'; readonly entry: Entry | null; reado
 type WideToken = Omit<ReportedToken, 'held'> & { readonly held?: Held | null };
 
 const wideToken = widened<WideToken>('token', 'more', tokenFields, {
-  held: optional(
-    record('held', {
-      sessions: uint('sessions'),
-      leases: uint('leases'),
-      idempotencyKeys: uint('idempotency keys'),
-    }),
-  ),
+  held: optional(heldCodec),
   more: moreRights,
   hasPassword: bool('has a password'),
 });
@@ -122,7 +123,7 @@ const authReport = widened<AuthReport>(
     admin: bool('admin'),
     tokens: list('tokens', TOKENS_MAX, reportedToken),
   },
-  { roles: list('roles', ROLES_MAX, record('role', { name: tokenName, ranges: roleRanges })) },
+  { roles: list('roles', ROLES_MAX, roleCodec) },
 );
 
 const journalEntry = record('entry of a journal', {

@@ -1,7 +1,31 @@
 /** Tokens, and what they may do (RIGHTS.md). */
 import { createHash } from 'node:crypto';
 import { IDENTITY_LEVEL } from '../commands/levels.js';
-import { TOKEN_NAME_BYTES_MAX } from '../limits.js';
+import {
+  KEY_BYTES_MAX,
+  PASSWORD_HASH_BYTES_MAX,
+  RANGE_END_BYTES_MAX,
+  ROLE_GRANTS_MAX,
+  TOKEN_GRANTS_MAX,
+  TOKEN_NAME_BYTES_MAX,
+  TOKEN_RATE_MAX,
+  TOKEN_ROLES_MAX,
+} from '../limits.js';
+import { KvdError } from '../errors.js';
+import {
+  bin,
+  bool,
+  type Codec,
+  codec,
+  type Decoded,
+  list,
+  optional,
+  record,
+  str,
+  uint,
+  word,
+} from '../msgpack/codec.js';
+import { identifier } from '../msgpack/identifier-codec.js';
 
 /** The first 16 bytes of a token's SHA-256, as 32 hex digits. */
 export type TokenId = string & { readonly _flavour?: 'TokenId' };
@@ -18,39 +42,7 @@ export const OWN_TOKEN: TokenId = '0'.repeat(32);
 
 export const TOKEN_PREFIX = 'kvd_';
 
-/** Write includes read. */
-export type Access = 'read' | 'write';
-
-/** The right to all keys that begin with a prefix. */
-export interface Grant {
-  readonly access: Access;
-  readonly prefix: Uint8Array;
-}
-
-/** 'write' includes reading, 'write-only' does not. */
-export type RangeAccess = Access | 'write-only';
-
-/** The right to all keys k with from <= k < to. An empty `to` means no upper bound. */
-export interface RangeGrant {
-  readonly access: RangeAccess;
-  readonly from: Uint8Array;
-  readonly to: Uint8Array;
-}
-
-/** Rights that members below ROLES_LEVEL do not know. */
-export interface MoreRights {
-  readonly ranges: readonly RangeGrant[];
-  /** Names of roles. The token has all rights of each. */
-  readonly roles: readonly string[];
-}
-
 export const NO_MORE: MoreRights = { ranges: [], roles: [] };
-
-/** Rights by range that have a name, so that many tokens can have them. */
-export interface Role {
-  readonly name: string;
-  readonly ranges: readonly RangeGrant[];
-}
 
 /** Who has this role may do everything, as in etcd. */
 export const ROOT_ROLE = 'root';
@@ -61,38 +53,6 @@ export const BACKUP_ROLE = 'kvd-backup';
 /** Is it a role that everybody can be given, though nobody has made it? */
 export function isBuiltIn(role: string): boolean {
   return role === ROOT_ROLE || role === BACKUP_ROLE;
-}
-
-/** A password as the cluster keeps it. */
-export interface Password {
-  /** What a slow hash made of it (password-hash.ts in kvd). */
-  readonly hash: string;
-  /** Random, and new with each password: the id with which somebody asks who has logged in by it. */
-  readonly login: TokenId;
-}
-
-export interface TokenRights {
-  readonly admin: boolean;
-  readonly grants: readonly Grant[];
-  /** Wall-clock time at which the token ends; 0: it has no end. */
-  readonly endsMs: number;
-  /** Requests a second; 0: the token has no limit of its own. */
-  readonly rate: number;
-}
-
-/** New rights for a token. What is null stays as it is. */
-export interface RightsUpdate extends Pick<TokenRights, 'admin' | 'grants'> {
-  readonly endsMs: number | null;
-  readonly rate: number | null;
-}
-
-/** A token as the state keeps it. */
-export interface Token {
-  readonly name: string;
-  readonly id: TokenId;
-  readonly rights: TokenRights;
-  /** Wall-clock time at which it got its present secret. */
-  readonly createdMs: number;
 }
 
 /**
@@ -107,13 +67,6 @@ export function ownerOf(name: string, identity: number): string {
 /** The name of the token, for people. */
 export function nameOfOwner(owner: string): string {
   return owner.split(OWNER_SEPARATOR, 1)[0] ?? '';
-}
-
-/** How much a token holds of what is counted for all. */
-export interface Held {
-  readonly sessions: number;
-  readonly leases: number;
-  readonly idempotencyKeys: number;
 }
 
 /** The answer to an `auth` request. */
@@ -210,3 +163,107 @@ export interface OwnerRequest {
 export interface OwnerAnswer {
   readonly refused: string;
 }
+
+// Names and rights of tokens, with their bytes in commands, answers and on disk. Numbers never change.
+
+/** A name is printed in tables and logs, so it has no white space and no control characters. */
+const NAME = /^[\p{L}\p{N}\p{P}\p{S}]+$/u;
+
+/** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
+function checkTokenName(name: string): void {
+  const bytes = Buffer.byteLength(name);
+  if (bytes > TOKEN_NAME_BYTES_MAX)
+    throw new KvdError(
+      'KVD_TOO_LARGE',
+      `the name of a token: ${bytes} bytes, at most ${TOKEN_NAME_BYTES_MAX} allowed`,
+    );
+  if (!NAME.test(name))
+    throw new KvdError('KVD_BAD_REQUEST', 'the name of a token has letters, digits and signs, no spaces');
+}
+
+export const tokenName: Codec<string> = codec(
+  (out, name) => {
+    checkTokenName(name);
+    out.str(name, TOKEN_NAME_BYTES_MAX);
+  },
+  (reader) => {
+    const name = reader.readStr('token name', TOKEN_NAME_BYTES_MAX);
+    checkTokenName(name);
+    return name;
+  },
+);
+
+/** Write includes read. */
+export type Access = 'read' | 'write';
+/** 'write' includes reading, 'write-only' does not. */
+export type RangeAccess = Access | 'write-only';
+
+/** The right to all keys that begin with a prefix. */
+const grant = record('grant', {
+  access: word<Access>('access', ['', 'read', 'write']),
+  prefix: bin('prefix', KEY_BYTES_MAX),
+});
+export type Grant = Decoded<typeof grant>;
+
+/** The right to all keys k with from <= k < to. An empty `to` means no upper bound. */
+export const rangeGrant = record('range grant', {
+  access: word<RangeAccess>('access', ['', 'read', 'write', 'write-only']),
+  from: bin('from', KEY_BYTES_MAX),
+  to: bin('to', RANGE_END_BYTES_MAX),
+});
+export type RangeGrant = Decoded<typeof rangeGrant>;
+
+export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
+
+/** Rights by range that have a name, so that many tokens can have them. */
+export const roleCodec = record('role', { name: tokenName, ranges: roleRanges });
+export type Role = Decoded<typeof roleCodec>;
+
+/** Rights that members below ROLES_LEVEL do not know. */
+export const moreRights = record('more rights', {
+  ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
+  /** Names of roles. The token has all rights of each. */
+  roles: list('roles', TOKEN_ROLES_MAX, tokenName),
+});
+export type MoreRights = Decoded<typeof moreRights>;
+
+/** A password as the cluster keeps it. */
+export const password = record('password', {
+  /** What a slow hash made of it (password-hash.ts in kvd). */
+  hash: str('password hash', PASSWORD_HASH_BYTES_MAX),
+  /** Random, and new with each password: the id with which somebody asks who has logged in by it. */
+  login: identifier('login id'),
+});
+export type Password = Decoded<typeof password>;
+
+const granted = { admin: bool('admin'), grants: list('grants', TOKEN_GRANTS_MAX, grant) };
+/** Wall-clock time at which the token ends; 0: it has no end. */
+const endsMs = uint('end');
+/** Requests a second; 0: the token has no limit of its own. */
+const rate = uint('rate', TOKEN_RATE_MAX);
+
+export const tokenRights = record('rights', { ...granted, endsMs, rate });
+export type TokenRights = Decoded<typeof tokenRights>;
+
+/** New rights for a token. What is null stays as it is. */
+export const rightsUpdate = record('rights', { ...granted, endsMs: optional(endsMs), rate: optional(rate) });
+export type RightsUpdate = Decoded<typeof rightsUpdate>;
+
+/** A token as the state keeps it. */
+export const tokenFields = {
+  name: tokenName,
+  id: identifier('token id'),
+  rights: tokenRights,
+  /** Wall-clock time at which it got its present secret. */
+  createdMs: uint('creation'),
+};
+export type Token = Decoded<typeof tokenFields>;
+export const tokenCodec = record('token', tokenFields);
+
+/** How much a token holds of what is counted for all. */
+export const heldCodec = record('held', {
+  sessions: uint('sessions'),
+  leases: uint('leases'),
+  idempotencyKeys: uint('idempotency keys'),
+});
+export type Held = Decoded<typeof heldCodec>;

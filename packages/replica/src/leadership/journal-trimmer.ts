@@ -5,7 +5,14 @@
  * Rule: the state is asked before each command which entries are surplus.
  * Why: somebody may have raised the retention since the last one.
  */
-import { type ClusterMs, encodeCommand, journalDigits, NO_ORIGIN, type Response } from '@kvd/protocol';
+import {
+  type ClusterMs,
+  encodeCommand,
+  errorIn,
+  journalDigits,
+  NO_ORIGIN,
+  type Response,
+} from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
 
 const EVERY_MS = 1_000;
@@ -52,12 +59,12 @@ export class JournalTrimmer {
     if (part === null) return;
     const { prefix, first, to } = part;
     this.propose(deletionOf(part), (response) => {
-      const result = response.type === 'result' ? response.result : response;
+      const error = errorIn(response);
       const count = to - first;
-      if (result.type !== 'error') {
+      if (error === null) {
         this.firsts.set(prefix, to);
         this.trim(2 * count);
-      } else if (result.code === 'KVD_TOO_LARGE' && count > 1) this.trim(Math.floor(count / 2));
+      } else if (error.code === 'KVD_TOO_LARGE' && count > 1) this.trim(Math.floor(count / 2));
       // The cluster has too much to do, for instance, or another leader. The next round tries again.
       else this.isBusy = false;
     });

@@ -29,7 +29,7 @@ import {
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import type { MembersQuery } from '@kvd/protocol';
-import type { Dismissed, Report } from '../wire/peer-messages.js';
+import type { MessageOf, Report } from '../wire/peer-codec.js';
 import type { Pending } from '../requests/pending.js';
 import type { Tracer } from '../ground.js';
 import { readmitted, type Resolution, resolve } from './changes.js';
@@ -145,7 +145,7 @@ export class Membership {
     this.report();
   }
 
-  onDismissed({ slot, incarnation }: Dismissed): void {
+  onDismissed({ slot, incarnation }: MessageOf<'dismissed'>): void {
     const { identity } = this.host;
     const { chosenThrough, history } = this.node;
     const { latest } = history;

@@ -15,7 +15,7 @@ import type {
 import type { Ground } from '../ground.js';
 import type { ReplicaFailure } from '../api.js';
 import type { Pending } from '../requests/pending.js';
-import type { Report } from '../wire/peer-messages.js';
+import type { Report } from '../wire/peer-codec.js';
 
 /** A replica follows if it holds what was chosen this many reports ago. */
 const REPORTS_BACK = 5;

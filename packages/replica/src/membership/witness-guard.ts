@@ -14,7 +14,7 @@ import {
   type Slot,
 } from '@kvd/paxos';
 import type { MembershipHost, Standing } from './standing.js';
-import type { Report } from '../wire/peer-messages.js';
+import type { Report } from '../wire/peer-codec.js';
 
 /** Election time-outs between two pauses in which nothing else is proposed. */
 const QUIET_EVERY = 20;

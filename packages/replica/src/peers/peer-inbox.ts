@@ -3,7 +3,7 @@ import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
 import { errorResponse } from '@kvd/protocol';
 import type { Parts } from '../parts.js';
 import { ForwardsTaken } from '../requests/forwards.js';
-import type { Forward, ForwardAnswer, ForwardAsked, PeerMessage } from '../wire/peer-messages.js';
+import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { Notices } from '../notices.js';
 
 export class PeerInbox {
@@ -60,7 +60,7 @@ export class PeerInbox {
    * Where rights are on, only members pass requests on. They say whose token a client has shown, and are believed: a
    * replica that was removed could ask for anything.
    */
-  private takeForward(from: Identity, message: Forward | ForwardAsked): void {
+  private takeForward(from: Identity, message: MessageOf<'forward' | 'forward-asked'>): void {
     const { traffic, node, ports, requests } = this.replica;
     const token = message.type === 'forward-asked' ? message.token : undefined;
     const sink = traffic.forwardSink(from.replicaId, token);
@@ -78,7 +78,7 @@ export class PeerInbox {
   }
 
   /** The answer waits until we have applied what it speaks of, so we have to learn that those slots are chosen. */
-  private takeAnswer(from: Identity, marker: MarkerNumber, answer: ForwardAnswer): void {
+  private takeAnswer(from: Identity, marker: MarkerNumber, answer: MessageOf<'forward-answer'>): void {
     const { forwardId, response, ballot, appliedThrough } = answer;
     const message: Message =
       ballot.counter > 0

@@ -7,8 +7,7 @@
  */
 import type { TokenId } from '@kvd/protocol';
 import type { Envelope, Message, ReplicaId } from '@kvd/paxos';
-import { encodePeerMessage } from '../wire/peer-codec.js';
-import type { ForwardAnswer, PeerMessage } from '../wire/peer-messages.js';
+import { encodePeerMessage, type MessageOf, type PeerMessage } from '../wire/peer-codec.js';
 import type { ReplySink } from '../api.js';
 import type { LogDriver } from '../log/log-driver.js';
 import type { Transport } from '../ports.js';
@@ -28,7 +27,7 @@ export class PeerTraffic {
      */
     private readonly standingFor: (
       peer: ReplicaId,
-    ) => Pick<ForwardAnswer, 'ballot' | 'appliedThrough'> | null,
+    ) => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'> | null,
   ) {}
 
   /** @param onUnsent called when a message of this type certainly did not leave */

@@ -4,7 +4,7 @@
  * changes, or its hash is wrong. Then another peer is tried.
  */
 import { type ConfigurationAt, Patience, type ReplicaId, type Slot } from '@kvd/paxos';
-import type { PeerMessage, SnapshotChunk } from '../wire/peer-messages.js';
+import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { SnapshotInstaller, StateMachine } from '../ports.js';
 
 interface Receiving {
@@ -75,7 +75,7 @@ export class SnapshotReceiver {
     this.ask(this.receiving);
   }
 
-  onChunk(from: ReplicaId, chunk: SnapshotChunk): void {
+  onChunk(from: ReplicaId, chunk: MessageOf<'snapshot-chunk'>): void {
     const receiving = this.receiving;
     if (!receiving || receiving.busy || receiving.from !== from || chunk.sequence !== receiving.sequence)
       return;

@@ -4,7 +4,7 @@
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
-import type { PeerMessage, SnapshotFetch } from '../wire/peer-messages.js';
+import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
 
 interface Sending {
@@ -37,7 +37,7 @@ export class SnapshotSender {
     return slot;
   }
 
-  onFetch(to: ReplicaId, fetch: SnapshotFetch): void {
+  onFetch(to: ReplicaId, fetch: MessageOf<'snapshot-fetch'>): void {
     const sending = this.sending.get(to);
     if (fetch.snapshotId === 0) {
       if (!sending) this.open(to);

@@ -24,7 +24,7 @@ import { StateDigests } from './state-digests.js';
 import { durableThrough, StateTrust } from './state-trust.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
-import type { PeerMessage } from '../wire/peer-messages.js';
+import type { PeerMessage } from '../wire/peer-codec.js';
 import type { Membership } from '../membership/membership.js';
 
 const SNAPSHOT_PATIENCE_MS = 30_000;

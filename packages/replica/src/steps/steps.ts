@@ -15,7 +15,7 @@ import {
   type Value,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import { requestSummary, type Response, type Revision } from '@kvd/protocol';
+import { errorIn, requestSummary, type Response, type Revision } from '@kvd/protocol';
 import type { Recorder } from '../ports.js';
 import type { Pending } from '../requests/pending.js';
 import { decodeBatch } from '../wire/batch.js';
@@ -208,10 +208,8 @@ function attemptName(from: ReplicaId, forwardId: number): RequestName {
 }
 
 function endOf(response: Response): Pick<Extract<Step, { type: 'answered' }>, 'revision' | 'error'> {
-  if (response.type === 'error') return { revision: null, error: response.code };
   const answer = response.type === 'result' ? response.result : response;
-  if (answer.type === 'error') return { revision: null, error: answer.code };
-  return { revision: 'revision' in answer ? answer.revision : null, error: null };
+  return { revision: 'revision' in answer ? answer.revision : null, error: errorIn(response)?.code ?? null };
 }
 
 /** Notes which votes have reached this leader, so that watchers see by which votes a slot was chosen. */

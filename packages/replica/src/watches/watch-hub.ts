@@ -126,10 +126,7 @@ export class WatchHub {
     );
     this.progress = new ProgressSchedule(Math.ceil(PROGRESS_MS / tickMs));
     this.slow = new SlowClients(tickMs, {
-      resume: (watcher) => {
-        this.detach(watcher);
-        this.advance(watcher);
-      },
+      resume: (watcher) => this.advance(watcher),
       onWait: (watcher) => this.endIfCompacted(watcher),
       onBehind: sayBehind,
       onTooSlow: ({ stalled }, message) => {
@@ -265,10 +262,7 @@ export class WatchHub {
     this.leaderlessTicks = hasLeader ? 0 : this.leaderlessTicks + 1;
     if (this.leaderlessTicks >= this.leaderlessTicksMax) this.sendElsewhere();
     this.slow.tick();
-    for (const watcher of this.retrying) {
-      this.detach(watcher);
-      this.advance(watcher);
-    }
+    for (const watcher of this.retrying) this.advance(watcher);
     for (const watcher of this.progress.tick()) this.tellProgress(watcher);
     this.reads.pump();
   }
@@ -276,17 +270,14 @@ export class WatchHub {
   /** The state was replaced by a snapshot, or read from disk again. */
   onStateReplaced(): void {
     if (this.count === 0) return;
-    this.state.watchRevisions(true);
-    // Drops these events. They are in the history, or come again when their slots are applied again.
-    this.state.takeRevisions();
     const toldThrough = this.live;
-    this.live = this.state.revision;
+    // Drops the events that wait. They are in the history, or come again when their slots are applied again.
+    this.beginToFollow();
     this.recent.clear();
     this.reads.abandon();
     for (const watcher of this.all()) {
       if (watcher.mode === 'live') watcher.advanceTo(toldThrough + 1);
       if (watcher.mode === 'stalled' || watcher.mode === 'starting') continue;
-      this.detach(watcher);
       this.advance(watcher);
     }
     this.reads.pump();
@@ -348,7 +339,6 @@ export class WatchHub {
       for (const watcher of group.live) {
         watcher.advanceTo(revision);
         if (watcher.position.revision > revision) continue;
-        this.detach(watcher);
         this.advance(watcher);
       }
     }
@@ -396,8 +386,9 @@ export class WatchHub {
 
   // From one mode to another
 
-  /** Decides what a detached watcher does next. The caller calls reads.pump() afterwards. */
+  /** Decides what a watcher does next. The caller calls reads.pump() afterwards. */
   private advance(watcher: Watcher): void {
+    this.detach(watcher);
     const { position, client } = watcher;
     if (position.revision > this.live) this.goLive(watcher);
     else if (client.isClogged) this.stall(watcher);
@@ -459,7 +450,6 @@ export class WatchHub {
     for (const watcher of watchers) {
       for (const portion of portions.of(changes, watcher)) watcher.tellPortion(portion);
       watcher.position = end;
-      this.detach(watcher);
       this.advance(watcher);
     }
   }

@@ -1,10 +1,26 @@
 /**
- * The bytes between replicas. The first ws message either way is one peer-hello; every later one is a
+ * The messages between replicas, and their bytes. Those of the core are described in @kvd/paxos.
+ *
+ * The first ws message either way is one peer-hello; every later one is a
  * concatenation of messages, each one MessagePack array `[number, marker, fields…]`, where `marker` is the
  * sender's last durable marker (S5). Numbers never change. What does not fit the table is refused with
  * KVD_BAD_FRAME, and the link is closed.
  */
-import type { Accept, ChosenEntry, Digest, EagerAnswer, Heartbeat, HeartbeatAnswer } from '@kvd/paxos';
+import type {
+  Accept,
+  ChosenEntry,
+  ClusterId,
+  Digest,
+  EagerAnswer,
+  Heartbeat,
+  HeartbeatAnswer,
+  Identity,
+  Incarnation,
+  MarkerNumber,
+  Message,
+  ReplicaId,
+  Slot,
+} from '@kvd/paxos';
 import {
   ADDRESS_BYTES_MAX,
   ALPHA_MAX,
@@ -20,6 +36,7 @@ import {
   list,
   MsgpackReader,
   MsgpackWriter,
+  type OneOf,
   optional,
   OWNER_MESSAGE_BYTES_MAX,
   packed,
@@ -38,7 +55,67 @@ import {
   Union,
 } from '@kvd/protocol';
 import { ballotCodec, configurationsCodec, logEntryCodec, valueBytesHint, valueCodec } from './log-codec.js';
-import type { PeerEnvelope, PeerHello, PeerMessage, Report } from './peer-messages.js';
+
+/**
+ * The first frame of a connection between replicas, in both directions. If the two do not fit together, the
+ * connection ends.
+ */
+export interface PeerHello {
+  readonly type: 'peer-hello';
+  readonly protocolVersion: number;
+  /** Empty before the founding configuration is known, which fits any cluster. */
+  readonly clusterId: ClusterId;
+  readonly replicaId: ReplicaId;
+  readonly incarnation: Incarnation;
+  /** HOST:PORT where the sender listens. */
+  readonly address: string;
+  /**
+   * The founding list, `ID=HOST:PORT,…` sorted by id. A peer that was founded with other members is refused.
+   * Empty: not known.
+   */
+  readonly founding: string;
+}
+
+/**
+ * HTTP header with the sender's level, in the request that begins the connection and in its answer. It is not
+ * in the hello because release 0.1.0 refuses a hello with another field, but ignores headers that it does not
+ * know.
+ */
+export const LEVEL_HEADER = 'kvd-level';
+/** The id of the replica that the sender expects at this address. */
+export const DIALLED_HEADER = 'kvd-dialled';
+
+/**
+ * The state of a replica. Replicas send it to the leader, or to all when they know none; the leader sends its
+ * own to all (MEMBERSHIP.md).
+ */
+export interface Report {
+  readonly type: 'report';
+  /** Its disk holds every chosen value up to this slot, except those that a durable state has replaced. */
+  readonly durableThrough: Slot;
+  /**
+   * From an established leader: the disks of all voters with data hold everything up to this slot (W1). 0
+   * otherwise.
+   */
+  readonly heldThrough: Slot;
+  /** Where the latest configuration was chosen that heldThrough takes into account. */
+  readonly heldSlot: Slot;
+  /**
+   * How long a synced write takes at the moment, including the time that it waits, in ms. Null: the log takes no
+   * writes, so the replica cannot vote.
+   */
+  readonly slowMs: number | null;
+  /** The replica keeps no state, so it can only be a witness. */
+  readonly witness: boolean;
+  /** The replicas that it is connected with. */
+  readonly hears: readonly Identity[];
+}
+
+/** A received message. `marker` is the number of the sender's last durable write (S5). */
+export interface PeerEnvelope {
+  readonly marker: MarkerNumber;
+  readonly message: PeerMessage;
+}
 
 const HELLO = 0;
 /** A later version may add fields to its hello. */
@@ -146,6 +223,70 @@ function beat<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(type: M['type
   );
 }
 
+/** The messages that are not the core's, and whose types follow from their fields. */
+const OWN_MESSAGES = {
+  /** A request that is forwarded to the leader. The leader forwards it no further. */
+  forward: [15, { forwardId, request: forwarded }],
+  'forward-reply': [16, { forwardId, response: responseCodec }],
+  /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Sent again if it is not answered. */
+  'snapshot-fetch': [
+    17,
+    {
+      snapshotId,
+      sequence,
+      /** Sent by a witness, which needs no state: only how far the sender's log is cut, and the configurations there (W2). */
+      headOnly: bool('head only'),
+    },
+  ],
+  /** A part of the state after `slot`. Chunks are numbered from 0, and each repeats the header. */
+  'snapshot-chunk': [
+    18,
+    {
+      snapshotId,
+      sequence,
+      last: bool('last'),
+      slot,
+      /** In ascending order: the configurations that S9 requires. */
+      configurations: configurationsCodec,
+      /** Records in the form of the state machine. At most PAGE_BYTES_MAX, and one record that exceeds it. */
+      records: bin('records', SNAPSHOT_RECORDS_BYTES_MAX),
+    },
+  ],
+  /** "I do not have that snapshot." From the receiver of a snapshot: "Send no more of it." */
+  'snapshot-gone': [19, { snapshotId }],
+  report: [20, report],
+  /**
+   * Tells a replica that it was removed and is no longer needed. The configuration chosen in `slot` does not contain it.
+   * `incarnation` is the directory that was removed. A new one under the same id is not meant.
+   */
+  dismissed: [21, { slot, incarnation }],
+  /** A forward for a client that has shown a token. Only members of level 2 and above get it. */
+  'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwarded }],
+  /**
+   * A message that the daemon of one replica sends to the daemon of another: they tell each other of their work. The
+   * protocol needs none of it. Only members of level 3 and above get it.
+   */
+  'owner-message': [23, { topic, body: bin('body', OWNER_MESSAGE_BYTES_MAX) }],
+  /**
+   * A forward-reply to members of level 5 and above. The receiver passes the answer on only after it has applied the slots
+   * that the answer depends on.
+   */
+  'forward-answer': [
+    26,
+    {
+      forwardId,
+      response: responseCodec,
+      /** The ballot at which the sender leads. Counter 0: it no longer leads, and its entries say nothing about ours. (S4) */
+      ballot,
+      /** The sender's state when it answered. All slots through this one are chosen. */
+      appliedThrough: uint('applied through'),
+    },
+  ],
+} as const;
+
+export type PeerMessage = Message | OneOf<typeof OWN_MESSAGES>;
+export type MessageOf<Type extends keyof typeof OWN_MESSAGES> = OneOf<typeof OWN_MESSAGES, Type>;
+
 const messages = new Union<PeerMessage>(
   'message',
   {
@@ -172,31 +313,9 @@ const messages = new Union<PeerMessage>(
     cut: [12, { cutThrough: uint('cut through') }],
     'take-over': [13, { ballot }],
     'rolled-back': [14, { heard: uint('marker'), incarnation }],
-    forward: [15, { forwardId, request: forwarded }],
-    'forward-reply': [16, { forwardId, response: responseCodec }],
-    'snapshot-fetch': [17, { snapshotId, sequence, headOnly: bool('head only') }],
-    'snapshot-chunk': [
-      18,
-      {
-        snapshotId,
-        sequence,
-        last: bool('last'),
-        slot,
-        configurations: configurationsCodec,
-        records: bin('records', SNAPSHOT_RECORDS_BYTES_MAX),
-      },
-    ],
-    'snapshot-gone': [19, { snapshotId }],
-    report: [20, report],
-    dismissed: [21, { slot, incarnation }],
-    'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwarded }],
-    'owner-message': [23, { topic, body: bin('body', OWNER_MESSAGE_BYTES_MAX) }],
     'eager-answer': [24, beat('eager-answer')],
     notice: [25, { ballot, chosenThrough }],
-    'forward-answer': [
-      26,
-      { forwardId, response: responseCodec, ballot, appliedThrough: uint('applied through') },
-    ],
+    ...OWN_MESSAGES,
   },
   1,
 );
