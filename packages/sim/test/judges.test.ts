@@ -3,9 +3,7 @@ import type { Ballot, Configuration, Identity, LogEntry, Persist, Value } from '
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { test } from 'tap';
-import { History, type Recorded } from '../src/workload/history.js';
-import { judgeHistory } from '../src/judges/histories.js';
-import { judgeRevisions } from '../src/judges/revisions.js';
+import { History } from '../src/judges/history.js';
 import { States } from '../src/judges/states.js';
 import { Votes } from '../src/judges/votes.js';
 import { objects } from './support/objects.js';
@@ -335,56 +333,60 @@ function historyOf(
   let now = 0;
   const history = new History(() => now++);
   told.forEach(([kind, key, value, revision, outcome = 'ok', modRevision = revision], index) => {
-    const recorded: Recorded = history.call(index, 0, kind, [key], kind === 'put' ? value : null);
-    recorded.revision = revision;
-    if (kind === 'delete') recorded.deleted = 1;
-    if (kind === 'get')
-      recorded.seen = [{ key, value, modRevision: value === null ? 0 : modRevision, version: 1 }];
-    history.end(recorded, outcome);
+    const bytes = { key: Buffer.from(key), value: Buffer.from(value ?? '') };
+    const entry = value === null ? null : { ...bytes, createRevision: 1, modRevision, version: 1, lease: 0 };
+    const answers = {
+      put: { type: 'result', result: { type: 'put', revision } },
+      delete: { type: 'result', result: { type: 'deleted', revision, deleted: 1 } },
+      get: { type: 'entry', revision, entry },
+    } as const;
+    const end = history.begin(index, 0, { kind, keys: [key], ...(kind === 'put' && { value: value ?? '' }) });
+    end(outcome, outcome === 'ok' ? answers[kind] : null);
   });
   return history;
 }
 
-const judge = (history: History) => () => {
-  judgeRevisions(history);
-  judgeHistory(history, []);
-};
+/** Some rules are checked while the history is made. */
+const judge =
+  (...told: Parameters<typeof historyOf>) =>
+  () =>
+    historyOf(...told).judge([]);
 
 test('a history that one copy could have made passes', (t) => {
   t.doesNotThrow(
-    judge(
-      historyOf(['put', 'a', '1', 1], ['get', 'a', '1', 1], ['delete', 'a', null, 2], ['get', 'a', null, 2]),
-    ),
+    judge(['put', 'a', '1', 1], ['get', 'a', '1', 1], ['delete', 'a', null, 2], ['get', 'a', null, 2]),
   );
-  t.doesNotThrow(
-    judge(historyOf(['put', 'a', '1', 0, 'unknown'], ['get', 'a', null, 0], ['get', 'a', '1', 1])),
-  );
+  t.doesNotThrow(judge(['put', 'a', '1', 0, 'unknown'], ['get', 'a', null, 0], ['get', 'a', '1', 1]));
   t.end();
 });
 
 test('a history that no single copy could have made fails', (t) => {
-  t.throws(judge(historyOf(['put', 'a', '1', 1], ['get', 'a', null, 0])), /comes before/, 'a stale read');
-  t.throws(judge(historyOf(['put', 'a', '1', 1], ['get', 'a', null, 1])), /does not see/, 'a lost write');
-  t.throws(judge(historyOf(['put', 'a', '1', 0, 'failed'], ['get', 'a', '1', 1])), /failed for certain/);
-  t.throws(judge(historyOf(['get', 'a', '7', 1])), /nobody wrote/);
-  t.throws(judge(historyOf(['put', 'a', '1', 2], ['put', 'b', '2', 2])), /revision/, 'a revision used twice');
-  t.throws(
-    judge(historyOf(['put', 'a', '1', 1], ['put', 'a', '2', 2], ['get', 'a', '1', 2, 'ok', 1])),
-    /and not/,
+  t.throws(judge(['put', 'a', '1', 1], ['get', 'a', null, 0]), /comes before/, 'a stale read');
+  objects(t, 'linearizability', judge(['put', 'a', '1', 1], ['get', 'a', null, 1]), 'a lost write');
+  t.throws(judge(['put', 'a', '1', 0, 'failed'], ['get', 'a', '1', 1]), /failed for certain/);
+  objects(t, 'linearizability', judge(['get', 'a', '7', 1]));
+  t.throws(judge(['put', 'a', '1', 2], ['put', 'b', '2', 2]), /comes before/, 'a revision used twice');
+  objects(
+    t,
+    'linearizability',
+    judge(['put', 'a', '1', 1], ['put', 'a', '2', 2], ['get', 'a', '1', 2, 'ok', 1]),
   );
-  t.throws(
-    judge(historyOf(['put', 'a', '1', 1], ['get', 'a', '1', 2, 'ok', 2])),
-    /at revision 2/,
-    'applied twice',
-  );
+  t.throws(judge(['put', 'a', '1', 1], ['get', 'a', '1', 2, 'ok', 2]), /revision 2|twice/, 'applied twice');
+  const history = new History(() => 0);
+  const begin = (value: string) => history.begin(0, 0, { kind: 'put', keys: [value], value });
+  const [first, second, third] = [begin('a'), begin('b'), begin('c')];
+  const done = { type: 'result', result: { type: 'put', revision: 1 } } as const;
+  first('ok', done);
+  t.throws(() => second('ok', done), /has the same revision/, 'two at once with one revision');
+  objects(t, 'answers', () => third('ok', { type: 'entry', revision: 1, entry: null }));
   t.end();
 });
 
 test('the history checker finds violations without trusting revisions', (t) => {
   const stale = historyOf(['put', 'a', '1', 1], ['put', 'a', '2', 2], ['get', 'a', '1', 2, 'ok', 1]);
-  objects(t, 'linearizability', () => judgeHistory(stale, []));
+  objects(t, 'linearizability', () => stale.judge([]));
   const lost = historyOf(['put', 'a', '1', 1]);
-  const finals = [[{ key: 'a', value: null, modRevision: 0, version: 0 }]];
-  objects(t, 'lost-write', () => judgeHistory(lost, finals));
+  const finals = [{ replica: '1', key: 'a', value: null }];
+  objects(t, 'lost-write', () => lost.judge(finals));
   t.end();
 });

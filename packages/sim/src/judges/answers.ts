@@ -7,66 +7,69 @@ import type {
   CommandResult,
   Entry,
   KvEvent,
-  LeasesPage,
-  LeasesRequest,
+  HistoryRequest,
+  ScanRequest,
   Request,
   Response,
-  RevisionEvents,
+  RevisionNote,
+  TxnOperationResult,
 } from '@kvd/protocol';
+import type { StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/store';
 import { keysAsked, rangeOf, text } from '../reference/plain-txn.js';
 import type { Reference } from '../reference/reference.js';
-import type { PlainEntry, PlainEvent, PlainRevision } from '../reference/versions.js';
-import { EVERYTHING_THERE_IS } from '../workload/keys.js';
+import type { PlainEntry, PlainEvent } from '../reference/versions.js';
+import { bytes, EVERYTHING_THERE_IS } from '../workload/keys.js';
 import { safety } from './violation.js';
 
 /** The simulator's clients never read the history backwards. The tests of the store compare both directions. */
-export type Read = Exclude<
-  Request,
-  {
-    type: 'mutate' | 'members' | 'history-back' | 'revision-at' | 'journal' | 'journals' | 'jobs' | 'now';
-  }
->;
+const NOT_JUDGED = [
+  'mutate',
+  'members',
+  'history-back',
+  'revision-at',
+  'journal',
+  'journals',
+  'jobs',
+  'now',
+] as const;
+export type Read = Exclude<Request, { type: (typeof NOT_JUDGED)[number] }>;
 
 export function isJudgedRead(request: Request): request is Read {
-  return !['mutate', 'members', 'history-back', 'revision-at', 'journal', 'journals', 'jobs', 'now'].includes(
-    request.type,
-  );
+  return NOT_JUDGED.every((type) => type !== request.type);
 }
 
 type Refused = Extract<Response, { type: 'error' }>;
 
 /** Judges the answer to a read. `floor` is a revision that a client knew before the read began. */
 export function judgeRead(reference: Reference, request: Read, response: Response, floor: number): void {
-  const wrong = (what: string): never => {
+  const wrong: Wrong = (what) => {
     throw safety('past', `a ${request.type} at revision ${revisionAsked(request)} was told ${what}`);
   };
-  if (response.type === 'error') {
-    judgeRefusal(reference, request, response, floor, wrong);
-    return;
-  }
+  if (response.type === 'error') return judgeRefusal(reference, request, response, floor, wrong);
   if ('revision' in response && response.revision > reference.revision)
     wrong(`of revision ${response.revision}, nobody has applied more than ${reference.revision}`);
-  if (request.type === 'get' && response.type === 'entry') {
-    const expected = reference.versions.at(text(request.key), response.revision);
-    if (show(response.entry) !== show(expected)) wrong(`${show(response.entry)}, not ${show(expected)}`);
-    return;
-  }
-  if (request.type === 'scan' && response.type === 'page') {
+  if (request.type === 'get' && response.type === 'entry')
+    same(show(response.entry), show(reference.versions.at(text(request.key), response.revision)), wrong);
+  else if (request.type === 'scan' && response.type === 'page')
     judgePage(reference, request, response, wrong);
-    return;
-  }
-  if (request.type === 'history' && response.type === 'history') {
+  else if (request.type === 'history' && response.type === 'history')
     judgeHistoryPage(reference, request, response, wrong);
-    return;
-  }
-  if (request.type !== 'leases' || response.type !== 'leases') wrong(`something else, a ${response.type}`);
+  else if (request.type !== 'leases' || response.type !== 'leases')
+    wrong(`something else, a ${response.type}`);
 }
 
-function revisionAsked(request: Read): number {
-  if (request.type === 'leases') return 0;
-  if (request.type === 'auth') return 0;
-  return request.type === 'history' ? request.start.revision : request.revision;
+/** Throws, because a read was told this. */
+type Wrong = (what: string) => never;
+
+function same(shown: string, right: string, wrong: Wrong): void {
+  if (shown !== right) wrong(`${shown}, not ${right}`);
+}
+
+/** The revision that a read asks for; 0: the present one, or none. */
+export function revisionAsked(request: Request): number {
+  if (request.type === 'history') return request.start.revision;
+  return request.type === 'get' || request.type === 'scan' ? request.revision : 0;
 }
 
 function judgeRefusal(
@@ -74,7 +77,7 @@ function judgeRefusal(
   request: Read,
   { code }: Refused,
   floor: number,
-  wrong: (what: string) => never,
+  wrong: Wrong,
 ): void {
   const asked = revisionAsked(request);
   if (code === 'KVD_COMPACTED') {
@@ -88,9 +91,9 @@ function judgeRefusal(
 
 function judgePage(
   { versions }: Reference,
-  request: Extract<Read, { type: 'scan' }>,
+  request: ScanRequest,
   response: Extract<Response, { type: 'page' }>,
-  wrong: (what: string) => never,
+  wrong: Wrong,
 ): void {
   const { limit, keysOnly, countOnly, reverse } = request;
   let expected: readonly PlainEntry[] = versions.scan(rangeOf(request), response.revision);
@@ -103,16 +106,18 @@ function judgePage(
   if (limit > 0 && response.count > limit) wrong(`${response.count} entries, more than ${limit}`);
   if (response.count !== expected.length) wrong(`of ${response.count} keys, there were ${expected.length}`);
   if (countOnly) return;
-  const shown = response.entries.map((entry) => show(entry)).join(', ');
-  const right = expected.map((entry) => show(keysOnly ? { ...entry, value: '' } : entry)).join(', ');
-  if (shown !== right) wrong(`${shown}, not ${right}`);
+  same(
+    response.entries.map(show).join(', '),
+    expected.map((entry) => show(keysOnly ? { ...entry, value: '' } : entry)).join(', '),
+    wrong,
+  );
 }
 
 function judgeHistoryPage(
   reference: Reference,
-  request: Extract<Read, { type: 'history' }>,
+  request: HistoryRequest,
   response: Extract<Response, { type: 'history' }>,
-  wrong: (what: string) => never,
+  wrong: Wrong,
 ): void {
   const { start, limit } = request;
   const { versions } = reference;
@@ -123,17 +128,11 @@ function judgeHistoryPage(
   const last = response.next === null ? response.revision : response.next.revision - 1;
   if (limit > 0 && response.revisions.length > limit) wrong(`${response.revisions.length} revisions`);
   const expected = versions.events(rangeOf(request), first, last);
-  const shown = response.revisions.map(showRevision).join('; ');
-  const right = expected.map(showPlainRevision).join('; ');
-  if (shown !== right) wrong(`${shown}, not ${right}`);
+  same(showRevisions(response.revisions, showEvent), showRevisions(expected, showPlainEvent), wrong);
 }
 
 /** Compares what a replica holds at the end with the reference. */
-export function judgeState(
-  { versions, leases }: Reference,
-  state: { get(key: Uint8Array): Entry | null; leases(request: LeasesRequest): LeasesPage },
-  id: number,
-): void {
+export function judgeState({ versions, leases }: Reference, state: StateMachine, id: number): void {
   for (const key of versions.keys()) {
     const held = heldBy(state, key);
     const expected = show(versions.get(key));
@@ -151,9 +150,9 @@ export function judgeState(
  * Shows the entry, or returns null when its record is damaged. A replica only notices that when the record is
  * read, and nobody has read it before.
  */
-function heldBy(state: { get(key: Uint8Array): Entry | null }, key: string): string | null {
+function heldBy(state: StateMachine, key: string): string | null {
   try {
-    return show(state.get(Buffer.from(key, 'latin1')));
+    return show(state.get(bytes(key)));
   } catch (error) {
     if (error instanceof StoreError && error.kind === 'damaged') return null;
     throw error;
@@ -185,23 +184,23 @@ export function showPlainEvent(
   return `${revision}: ${previous} -> ${after === null ? `deleted ${key}` : show(after)}`;
 }
 
-function showNote({
-  session,
-  sequence,
-  idempotencyKey,
-  principal,
-  reason,
-  wallMs,
-}: RevisionEvents['note']): string {
+function showNote({ session, sequence, idempotencyKey, principal, reason, wallMs }: RevisionNote): string {
   return `${session}/${sequence} ${text(idempotencyKey)} ${principal} ${reason} ${wallMs}`;
 }
 
-function showRevision({ revision, note, events }: RevisionEvents): string {
-  return [showNote(note), ...events.map((event) => showEvent(revision, event))].join(', ');
-}
-
-function showPlainRevision({ revision, note, events }: PlainRevision): string {
-  return [showNote(note), ...events.map((event) => showPlainEvent(revision, event))].join(', ');
+function showRevisions<Event>(
+  revisions: readonly {
+    readonly revision: number;
+    readonly note: RevisionNote;
+    readonly events: readonly Event[];
+  }[],
+  showOne: (revision: number, event: Event) => string,
+): string {
+  return revisions
+    .map(({ revision, note, events }) =>
+      [showNote(note), ...events.map((event) => showOne(revision, event))].join(', '),
+    )
+    .join('; ');
 }
 
 /** Shows a result as text to compare. Of an error only the code counts. */
@@ -220,7 +219,7 @@ export function showResult(result: CommandResult): string {
   }
 }
 
-function showOperation(result: Extract<CommandResult, { type: 'txn' }>['results'][number]): string {
+function showOperation(result: TxnOperationResult): string {
   if (result.type === 'entry') return show(result.entry);
   return JSON.stringify(result, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
 }

@@ -3,7 +3,7 @@
  * a counter counts every increment once, no money is created, and the fate of an operation stays what it was
  * said to be. It knows what the clients know and looks up in the reference what the log did.
  */
-import { type CommandResult, encodeCommand, type Response } from '@kvd/protocol';
+import { type Command, type CommandResult, encodeCommand, type Response } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
 import type { Reference } from '../reference/reference.js';
 import { safety } from './violation.js';
@@ -16,7 +16,7 @@ export interface LogResults {
 }
 
 interface Tally {
-  acknowledged: number;
+  ok: number;
   unknown: number;
 }
 
@@ -44,8 +44,6 @@ export interface LeaseClock {
 export class Ledger {
   /** The highest revision that any client knows. */
   floor = 0;
-  /** Number of leases that ended because they were due. */
-  expired = 0;
   private readonly leases = new Map<number, LeaseTold>();
   private readonly counters = new Map<string, Tally>();
   private readonly acquired: { readonly lock: string; readonly token: number }[] = [];
@@ -82,7 +80,7 @@ export class Ledger {
   // Fates of operations
 
   /** A client was told what became of this command. */
-  fateOf(command: Parameters<typeof encodeCommand>[0], name: string, status: Fate['status']): void {
+  fateOf(command: Command, name: string, status: Fate['status']): void {
     const key = crc32(encodeCommand(command));
     const before = this.fates.get(key);
     if (before !== undefined && before.status !== status)
@@ -106,7 +104,6 @@ export class Ledger {
    * new leader.
    */
   onExpired(lease: number): void {
-    this.expired += 1;
     const told = this.leases.get(lease);
     if (told === undefined) return;
     const { time } = this;
@@ -131,18 +128,22 @@ export class Ledger {
 
   // Counters
 
-  counted(counter: string, outcome: 'acknowledged' | 'unknown'): void {
-    const tally = this.counters.get(counter) ?? { acknowledged: 0, unknown: 0 };
-    tally[outcome] += 1;
-    this.counters.set(counter, tally);
+  /** An increment has ended. Those that failed or were refused do not count. */
+  counted(counter: string, outcome: string): void {
+    const tally = this.tallyOf(counter);
+    if (outcome === 'ok' || outcome === 'unknown') tally[outcome] += 1;
   }
 
   /** A client learned the fate of an increment that was unknown. */
   recounted(counter: string, applied: boolean): void {
-    const tally = this.counters.get(counter);
-    if (tally === undefined) return;
-    tally.unknown -= 1;
-    if (applied) tally.acknowledged += 1;
+    this.tallyOf(counter).unknown -= 1;
+    if (applied) this.counted(counter, 'ok');
+  }
+
+  private tallyOf(counter: string): Tally {
+    const tally = this.counters.get(counter) ?? { ok: 0, unknown: 0 };
+    this.counters.set(counter, tally);
+    return tally;
   }
 
   // The bank
@@ -169,7 +170,7 @@ export class Ledger {
   }
 
   private judgeCounter(counter: string): void {
-    const { acknowledged, unknown } = this.counters.get(counter) ?? { acknowledged: 0, unknown: 0 };
+    const { ok: acknowledged, unknown } = this.tallyOf(counter);
     const count = Number(this.reference.versions.get(counter)?.value ?? 0);
     if (count >= acknowledged && count <= acknowledged + unknown) return;
     throw safety(

@@ -5,16 +5,35 @@
  * makes of the same log.
  */
 import type { Identity, Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
-import type { CommandResult, StateMachineView } from './views.js';
-import { type ClusterMs, encodeResult, peekCommand, type Revision, splitAsked } from '@kvd/protocol';
-import { type Batch, compareLeaders, decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/replica';
+import {
+  type ClusterMs,
+  type CommandResult,
+  encodeResult,
+  peekCommand,
+  type Revision,
+  splitAsked,
+} from '@kvd/protocol';
+import {
+  type Batch,
+  compareLeaders,
+  decodeBatch,
+  type LeaderBallot,
+  NO_LEADER,
+  type StateMachine,
+} from '@kvd/replica';
 import type { Reference } from '../reference/reference.js';
 import { crc32 } from 'node:zlib';
-import { EVERYTHING_THERE_IS } from '../workload/keys.js';
+import { bytesOf, EVERYTHING_THERE_IS } from '../workload/keys.js';
 import { safety } from './violation.js';
 import { showResult } from './answers.js';
 
-const ALL_BYTES = { from: Buffer.from(''), to: Buffer.from('') };
+const ALL_BYTES = bytesOf(EVERYTHING_THERE_IS);
+
+/** The parts of a state that this judge looks at. */
+type StateMachineView = Pick<
+  StateMachine,
+  'appliedThrough' | 'revision' | 'compactRevision' | 'compactRevisionOf' | 'clusterMs' | 'stateHash'
+>;
 
 interface AppliedSlot {
   readonly results: number;

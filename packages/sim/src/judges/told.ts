@@ -16,6 +16,7 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import { keysAsked } from '../reference/plain-txn.js';
+import { revisionAsked } from './answers.js';
 import { Starts } from './starts.js';
 import type { Reached } from './states.js';
 import { safety } from './violation.js';
@@ -138,12 +139,6 @@ export class Told {
 function asksForPrograms(request: Request | WatchRequest): boolean {
   const range = keysAsked(request);
   return range !== null && holdsPrograms(range);
-}
-
-/** The revision that a read asks for; 0: the present one, or none. */
-function revisionAsked(request: Request): number {
-  if (request.type === 'history') return request.start.revision;
-  return request.type === 'get' || request.type === 'scan' ? request.revision : 0;
 }
 
 /**

@@ -3,15 +3,14 @@
  * recovered.
  */
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
-import type { History, Seen } from '../workload/history.js';
+import { bytes } from '../workload/keys.js';
 import { PROBE_CLIENT } from '../workload/probe.js';
 import type { SimWatcher } from '../workload/watcher.js';
 import { judgeState } from './answers.js';
 import type { Census } from './census.js';
-import { judgeHistory } from './histories.js';
+import { type History, readOf } from './history.js';
 import type { Ledger } from './ledger.js';
 import { judgeNumbers } from './numbers.js';
-import { judgeRevisions } from './revisions.js';
 import { liveness } from './violation.js';
 
 /** A run that has ended, with everything that is judged of it. */
@@ -28,13 +27,17 @@ export interface JudgedRun extends EndedRun {
 /** @throws Violation */
 export function judgeRun(run: JudgedRun): void {
   const { scenario, isHopeless, history, ledger, plan, census, reference, hasCaughtUp } = run;
-  judgeRevisions(history);
   ledger.judge();
   judgeNumbers(reference.versions.revisions);
   const isWhole = plan.operations.every(({ dice }) => dice === undefined);
-  judgeHistory(history, hasCaughtUp ? finalReads(run) : [], isWhole);
-  if (hasCaughtUp)
-    for (const { id, state } of census.keepers) if (state !== null) judgeState(reference, state, id);
+  const states = hasCaughtUp
+    ? census.keepers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
+    : [];
+  const finals = states.flatMap(({ id, state }) =>
+    [...history.keys].map((key) => ({ replica: String(id), key, ...readOf(state.get(bytes(key))) })),
+  );
+  history.judge(finals, isWhole);
+  for (const { id, state } of states) judgeState(reference, state, id);
   if (!isHopeless) mustHaveRecovered(run);
   scenario?.expect?.(run);
 }
@@ -57,20 +60,4 @@ function mustHaveRecovered({ census, history, states, reference, watchers, hasCa
     throw liveness('lease', `leases ${[...reference.leases.keys()].join(', ')} do not end`);
   const behind = watchers.find((watcher) => !watcher.hasCaughtUp);
   if (behind !== undefined) throw liveness('watch', behind.describe());
-}
-
-/** What every replica holds at the end. */
-function finalReads({ history, census }: JudgedRun): Seen[][] {
-  const keys = new Set(history.operations.flatMap((operation) => operation.keys));
-  return census.keepers.flatMap(({ state }) =>
-    state === null
-      ? []
-      : [
-          [...keys].map((key) => {
-            const entry = state.get(Buffer.from(key));
-            const value = entry === null ? null : Buffer.from(entry.value).toString('latin1');
-            return { key, value, modRevision: entry?.modRevision ?? 0, version: entry?.version ?? 0 };
-          }),
-        ],
-  );
 }

@@ -5,6 +5,7 @@
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
 import type { Host } from '../machine/host.js';
+import { UNHEARD } from '../network/connections.js';
 import { type PartOwner, type Parts, REAL_PARTS } from '../parts.js';
 import { World } from '../run/world.js';
 import { lessonPlan, REPLICAS } from './lesson-plan.js';
@@ -13,7 +14,6 @@ import { type ShownDisk, ShownDisks } from './shown-disks.js';
 /** A lesson waits so long for what it expects, in virtual time. */
 const PATIENCE_MS = 8_000;
 const KEY = 'colour';
-const NOBODY = { onWelcome: () => undefined, onWatchMessage: () => undefined } as const;
 
 /** A step of a replica, or a message, as the files that the console plays have them (TESTING.md). */
 export interface Told {
@@ -173,7 +173,7 @@ export class Stage {
     const client = {
       id: this.wishes.length,
       slowMs: 0,
-      onFrame: (frame: Uint8Array) => decodeServerFrame(frame, { ...NOBODY, onResponse }),
+      onFrame: (frame: Uint8Array) => decodeServerFrame(frame, { ...UNHEARD, onResponse }),
     };
     this.wishes.push(wish);
     const frame = encodeRequest(1, { type: 'mutate', timeoutMs: PATIENCE_MS, command });

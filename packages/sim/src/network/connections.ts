@@ -18,7 +18,6 @@ import type { Host } from '../machine/host.js';
 import type { Cluster } from '../run/cluster.js';
 import { MARK } from '../run/journal.js';
 import type { Random } from '../run/random.js';
-import type { WatchLink } from '../workload/watcher.js';
 
 /**
  * A slow client's unread bytes count this many times, so that a run needs no million events to fill its
@@ -47,6 +46,19 @@ export interface ClientEnd {
   /** Extra time until an answer arrives. */
   readonly slowMs: number;
   onFrame(frame: Uint8Array): void;
+}
+
+/** Ignores every frame of a replica, in the same way. */
+export const UNHEARD = {
+  onWelcome: () => undefined,
+  onResponse: () => undefined,
+  onWatchMessage: () => undefined,
+};
+
+/** A connection of a watcher to a replica. After `close` the watcher hears nothing of it. */
+export interface WatchLink {
+  send(frame: Uint8Array): void;
+  close(): void;
 }
 
 interface OpenLink {
@@ -97,7 +109,10 @@ export class Connections {
     return true;
   }
 
-  /** Opens the connection of a watcher. Returns null when nobody listens there. */
+  /**
+   * Opens the connection of a watcher. Returns null when nobody listens there. A `slow` watcher does not read as fast
+   * as it is told. `lost` is called when the replica is gone.
+   */
   watch(
     id: number,
     to: ReplicaId,

@@ -169,20 +169,29 @@ export interface ClientPlan {
   readonly loyalty: number;
 }
 
-/** Operations on single keys and ranges (workload/basic.ts). */
-export type BasicKind = 'put' | 'get' | 'delete' | 'scan' | 'delete-range' | 'keyed-put';
-
-/**
- * Reads of the past and of ranges (workload/past.ts). `audit` reads everything that one replica has, of the
- * present and of the past.
- */
-export type PastKind = 'get-past' | 'scan-past' | 'bank-past' | 'history' | 'leases' | 'audit';
-
-/** Operations of the data model (workload/data.ts). */
-export type DataKind = 'txn' | 'transfer' | 'add' | 'fenced-add' | 'compact' | 'set-retention' | PastKind;
-
-/** With `watch`, a watcher is there from then on. `rights`: the life of a token. */
-export type OperationKind = BasicKind | DataKind | 'hold' | 'watch' | 'rights';
+/** What clients do (workload/perform.ts). With `watch`, a watcher is there from then on. `rights`: the life of a token. */
+export type OperationKind =
+  | 'put'
+  | 'get'
+  | 'delete'
+  | 'scan'
+  | 'delete-range'
+  | 'keyed-put'
+  | 'get-past'
+  | 'scan-past'
+  | 'bank-past'
+  | 'history'
+  | 'leases'
+  | 'audit'
+  | 'txn'
+  | 'transfer'
+  | 'add'
+  | 'fenced-add'
+  | 'compact'
+  | 'set-retention'
+  | 'hold'
+  | 'watch'
+  | 'rights';
 
 export interface Operation {
   /** The operation does not begin before. */

@@ -1,7 +1,7 @@
 /** What an operation of the workload needs of the client that performs it. */
 import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
-import type { History } from './history.js';
+import type { History } from '../judges/history.js';
 import type { Ledger } from '../judges/ledger.js';
 import type { ClientPlan } from '../plan/plan.js';
 

@@ -8,7 +8,7 @@ import type { ReplicaId } from '@kvd/paxos';
 import type { Command, ErrorCode, Origin, Request, Response, Revision, TokenId } from '@kvd/protocol';
 import { decodeServerFrame, encodeCommand, encodeRequest, ERRORS, NO_ORIGIN } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
-import type { History } from './history.js';
+import type { History } from '../judges/history.js';
 import { isJudgedRead } from '../judges/answers.js';
 import type { Ledger } from '../judges/ledger.js';
 import type { ClientPlan, Operation } from '../plan/plan.js';

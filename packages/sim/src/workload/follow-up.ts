@@ -11,9 +11,11 @@ import {
   type ScanRequest,
 } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
-import { keyAt } from './keys.js';
+import { bytes, EVERYTHING_THERE_IS, keyAt } from './keys.js';
+import { scanOf } from './requests.js';
 
 export type FollowUp =
+  /** A read of what a replica has itself. */
   | { readonly type: 'look'; readonly request: GetRequest | HistoryRequest | ScanRequest }
   /** `fromRevision` 0: now. */
   | { readonly type: 'watch'; readonly fromRevision: Revision };
@@ -32,18 +34,11 @@ export function drawFollowUp(
   if (!isCompaction && !random.chance(SHARE)) return null;
   const revision = isCompaction ? Math.max(0, compactRevision - random.integer(0, 2)) : 0;
   if (random.chance(0.4)) return { type: 'watch', fromRevision: revision };
-  return { type: 'look', request: drawLook(random, timeoutMs, revision) };
-}
-
-/** Draws a read of what a replica has itself. */
-function drawLook(
-  random: Random,
-  timeoutMs: number,
-  revision: Revision,
-): GetRequest | HistoryRequest | ScanRequest {
-  const all = { timeoutMs, consistency: 'stale', from: Buffer.from(''), to: Buffer.from('') } as const;
-  const type = random.pick(['get', 'scan', 'history'] as const);
-  if (type === 'get') return { ...all, type, key: Buffer.from(keyAt(0)), revision };
-  if (type === 'history') return { ...all, type, limit: 0, start: { revision, index: 0 } };
-  return { ...all, type, limit: 0, keysOnly: false, countOnly: false, reverse: false, revision };
+  const scan = scanOf(EVERYTHING_THERE_IS, revision, timeoutMs, { consistency: 'stale' });
+  const request = random.pick([
+    { ...scan, type: 'get', key: bytes(keyAt(0)) },
+    scan,
+    { ...scan, type: 'history', start: { revision, index: 0 } },
+  ]);
+  return { type: 'look', request };
 }

@@ -1,79 +1,56 @@
 /**
  * A holder of a lease that also works on a queue: it says how many jobs it takes, hears of those that it gets, and ends,
- * fails or forgets them. Each job that it ends must have been its own (judgeRuns).
+ * fails or forgets them.
  */
 import { op, type StoredJob, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
 import type { Caller } from './caller.js';
+import { mutateOnce } from './requests.js';
+import { always } from './transactions.js';
 
 const QUEUE = 'a';
 const ACCEPTED = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const REFUSED = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
 
-export class SimWorker {
-  private claim = 0;
-  private rounds: number;
+export function work(caller: Caller, lease: number, pauseMs: number, random: Random): void {
+  const name = lease.toString(16);
+  let rounds = random.integer(2, 8);
+  const limit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
+  const schedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
+  const worker = op.put(`kvd/queue/${QUEUE}/worker/${name}`, `{"room":${random.integer(1, 3)}}`, { lease });
+  send([worker, ...random.pick([[], [], [limit], [schedule]])], () => take(0));
 
-  constructor(
-    private readonly caller: Caller,
-    private readonly lease: number,
-    private readonly pauseMs: number,
-    private readonly random: Random,
-  ) {
-    this.rounds = random.integer(2, 8);
-  }
-
-  start(): void {
-    const { lease, random } = this;
-    const key = `kvd/queue/${QUEUE}/worker/${lease.toString(16)}`;
-    const limit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
-    const schedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
-    const worker = op.put(key, `{"room":${random.integer(1, 3)}}`, { lease });
-    const more = random.pick<readonly TxnOperation[]>([[], [], [limit], [schedule]]);
-    this.send([worker, ...more], () => this.take());
-  }
-
-  /** Asks for the jobs that it has got since the last time. */
-  private take(): void {
-    const { caller, lease, pauseMs, claim: after } = this;
-    this.rounds -= 1;
-    if (this.rounds < 0 || caller.isRetired) return;
-    const name = lease.toString(16);
-    const how = { timeoutMs: Math.ceil(pauseMs), consistency: 'stale', limit: 0 } as const;
+  /** Asks for the jobs that it has got after this claim. */
+  function take(after: number): void {
+    if (rounds-- === 0 || caller.isRetired) return;
     caller.read(
-      { type: 'jobs', ...how, queue: QUEUE, of: 'worker', name, after },
-      (outcome, response) => {
-        const jobs = outcome === 'ok' && response?.type === 'jobs' ? response.jobs : [];
-        this.claim = Math.max(after, ...jobs.map(({ claim }) => claim));
-        for (const job of jobs) if (job.claim > after) this.end(job);
-        caller.clock.after(pauseMs, () => this.take());
+      {
+        type: 'jobs',
+        timeoutMs: Math.ceil(pauseMs),
+        consistency: 'stale',
+        limit: 0,
+        queue: QUEUE,
+        of: 'worker',
+        name,
+        after,
+      },
+      (_, response) => {
+        const jobs = response?.type === 'jobs' ? response.jobs : [];
+        for (const job of jobs) if (job.claim > after) end(job);
+        caller.clock.after(pauseMs, () => take(Math.max(after, ...jobs.map(({ claim }) => claim))));
       },
       REFUSED,
     );
   }
 
-  private end({ id, claim }: StoredJob): void {
-    const to = this.random.pick([
-      'done',
-      'done',
-      'done',
-      'delayed',
-      'failed',
-      'waiting',
-      'forgotten',
-    ] as const);
+  function end({ id, claim }: StoredJob): void {
+    const to = random.pick(['done', 'done', 'done', 'delayed', 'failed', 'waiting', 'forgotten']);
     if (to === 'forgotten') return;
-    const result = to === 'done' && this.random.chance(0.3) ? claim : undefined;
-    this.send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs: to === 'delayed' ? 300 : 0 })]);
+    const result = to === 'done' && random.chance(0.3) ? claim : undefined;
+    send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs: to === 'delayed' ? 300 : 0 })]);
   }
 
-  private send(success: readonly TxnOperation[], then: () => void = () => undefined): void {
-    const { caller } = this;
-    const { origin, settle } = caller.number();
-    const command = { type: 'txn', origin, compares: [], success, failure: [] } as const;
-    caller.mutate(command, { retrySafe: origin.session > 0, accepts: ACCEPTED }, () => {
-      settle();
-      then();
-    });
+  function send(operations: readonly TxnOperation[], then: () => void = () => undefined): void {
+    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...always(...operations) }), then, ACCEPTED);
   }
 }

@@ -1,4 +1,15 @@
 /** The keys of the workload. EVERYTHING_THERE_IS covers all of them. */
+import type { KeyRange } from '@kvd/protocol';
+import type { PlainRange } from '../reference/versions.js';
+
+/** The bytes of a text that has a character for each. */
+export function bytes(text: string): Buffer {
+  return Buffer.from(text, 'latin1');
+}
+
+export function bytesOf({ from, to }: PlainRange): KeyRange {
+  return { from: bytes(from), to: bytes(to) };
+}
 
 export function keyAt(index: number): string {
   return `k${String(index).padStart(4, '0')}`;
@@ -9,7 +20,7 @@ export const ACCOUNTS = 5;
 export const FUNDS = 100;
 export const BANK = { from: 'bank', to: 'banl' } as const;
 export function accountAt(index: number): string {
-  return `bank${index % ACCOUNTS}`;
+  return `bank${index}`;
 }
 
 export function counterAt(index: number): string {

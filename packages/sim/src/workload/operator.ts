@@ -18,7 +18,7 @@ import {
 import type { DiskBudget } from '../faults/disk-budget.js';
 import { safety } from '../judges/violation.js';
 import type { Host } from '../machine/host.js';
-import type { Connections } from '../network/connections.js';
+import { type Connections, UNHEARD } from '../network/connections.js';
 import type { MemberAsk, Plan } from '../plan/plan.js';
 import { type Cluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';
@@ -129,8 +129,7 @@ export class Operator {
 
   onFrame(frame: Uint8Array): void {
     decodeServerFrame(frame, {
-      onWelcome: () => undefined,
-      onWatchMessage: () => undefined,
+      ...UNHEARD,
       onResponse: (requestId, response) => {
         const asked = this.waiting.get(requestId);
         this.waiting.delete(requestId);

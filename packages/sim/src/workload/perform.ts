@@ -1,34 +1,79 @@
-/** Performs an operation of the plan. */
-import type { Operation } from '../plan/plan.js';
-import { performBasic } from './basic.js';
+/** Performs an operation of the plan. Those on single keys and ranges are here. No value is written twice. */
+import { NO_ORIGIN } from '@kvd/protocol';
+import type { Operation, OperationKind } from '../plan/plan.js';
+import type { PlainRange } from '../reference/versions.js';
+import { Random, times } from '../run/random.js';
 import type { Caller } from './caller.js';
-import { performData } from './data.js';
+import { DATA } from './data.js';
 import { hold } from './holder.js';
+import { bytes, bytesOf, keyAt } from './keys.js';
+import { PAST } from './past.js';
+import { keyed, mutateOnce, recorded, scanOf, type Task } from './requests.js';
 import { performRights } from './rights.js';
+
+const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
+  put,
+  'keyed-put': put,
+  get: (task) => {
+    const { caller } = task;
+    const key = keyAt(task.key);
+    const request = {
+      type: 'get',
+      timeoutMs: caller.plan.attemptMs,
+      consistency: 'linearizable',
+      key: bytes(key),
+      revision: 0,
+    } as const;
+    caller.read(request, recorded(task, { kind: 'get', keys: [key] }));
+  },
+  scan: (task) =>
+    task.caller.read(
+      scanOf(rangeOf(task), 0, task.caller.plan.attemptMs),
+      recorded(task, { kind: 'scan', keys: keysOf(task) }),
+    ),
+  delete: (task) => {
+    const key = keyAt(task.key);
+    mutateOnce(
+      task.caller,
+      (origin) => ({ type: 'delete', origin, key: bytes(key) }),
+      recorded(task, { kind: 'delete', keys: [key] }),
+    );
+  },
+  'delete-range': (task) =>
+    mutateOnce(
+      task.caller,
+      (origin) => ({ type: 'delete-range', origin, ...bytesOf(rangeOf(task)) }),
+      recorded(task, { kind: 'delete-range', keys: keysOf(task) }),
+    ),
+  hold,
+  rights: performRights,
+  // Watchers are not part of the clients (watcher.ts).
+  watch: ({ done }) => done(),
+  ...DATA,
+  ...PAST,
+};
 
 /** Calls `done` when the client may begin its next operation. */
 export function perform(caller: Caller, index: number, operation: Operation, done: () => void): void {
-  const { kind } = operation;
-  switch (kind) {
-    case 'put':
-    case 'get':
-    case 'delete':
-    case 'scan':
-    case 'delete-range':
-    case 'keyed-put':
-      performBasic(caller, index, { ...operation, kind }, done);
-      return;
-    case 'hold':
-      hold(caller, index, operation, done);
-      return;
-    case 'rights':
-      performRights(caller, index, done);
-      return;
-    case 'watch':
-      // Watchers are not part of the clients (watcher.ts).
-      done();
-      return;
-    default:
-      performData(caller, index, { ...operation, kind }, done);
-  }
+  const { kind, dice = 0 } = operation;
+  const stream = (name: string): Random => new Random(dice, name);
+  PERFORMERS[kind]({ ...operation, caller, index, random: stream(kind), stream, done });
+}
+
+function put(task: Task): void {
+  const { caller, index, kind, valueBytes } = task;
+  const key = keyAt(task.key);
+  const value = `${caller.id}.${index}${'.'.repeat(valueBytes)}`;
+  const command = { type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) } as const;
+  const end = recorded(task, { kind: 'put', keys: [key], value });
+  if (kind === 'put') mutateOnce(caller, (origin) => ({ ...command, origin }), end);
+  else caller.mutate(keyed(`once-${index}`, command), { retrySafe: true }, end);
+}
+
+function rangeOf({ key, span }: Task): PlainRange {
+  return { from: keyAt(key), to: keyAt(key + span) };
+}
+
+function keysOf({ key, span }: Task): string[] {
+  return times(span, (i) => keyAt(key + i));
 }

@@ -2,40 +2,31 @@
  * The life of a token: an admin makes it, a guest uses it, the admin revokes it. Each step begins when the one
  * before was acknowledged, so everybody has to know of it by then, whoever leads.
  */
-import { type Command, encodeCommand, NO_ORIGIN, type Response, tokenIdOf } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, tokenIdOf } from '@kvd/protocol';
 import { safety } from '../judges/violation.js';
-import type { Caller, End } from './caller.js';
+import type { End } from './caller.js';
+import { bytes } from './keys.js';
+import { keyed, recorded, type Task } from './requests.js';
 
 const PREFIX = 'guest/';
 const WRITES_MEANWHILE = 4;
 const REFUSALS = ['KVD_FORBIDDEN', 'KVD_UNAUTHENTICATED', 'KVD_LEVEL_TOO_LOW'] as const;
 
-export function performRights(caller: Caller, index: number, done: () => void): void {
+export function performRights(task: Task): void {
+  const { caller, index, done } = task;
   const name = `guest-${index}`;
   const token = tokenIdOf(name);
   let sent = 0;
-  /** Sends a command that is done once, however often it is sent. */
-  const send = (command: Command, end: End, by?: string): void => {
-    const idempotencyKey = Buffer.from(`${name}-${sent++}`);
-    caller.mutate(
-      { type: 'keyed', idempotencyKey, command: encodeCommand(command) },
-      { retrySafe: true, accepts: REFUSALS, ...(by !== undefined && { token: by }) },
-      end,
-    );
-  };
+  /** Sends a command as the admin, or with the guest's token. */
+  const send = (command: Command, end: End, by: { readonly token?: string } = {}): void =>
+    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS, ...by }, end);
   const put = (key: string, end: End): void => {
     const value = `${name}-${sent}`;
-    const recorded = caller.history.call(index, caller.id, 'put', [key], value);
-    const record: End = (outcome, response, sentMs) => {
-      const result = response?.type === 'result' ? response.result : null;
-      if (result?.type === 'put') {
-        recorded.revision = result.revision;
-        caller.ledger.saw(result.revision);
-      }
-      caller.history.end(recorded, outcome === 'refused' ? 'failed' : outcome);
-      end(outcome, response, sentMs);
-    };
-    send({ type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) }, record, token);
+    send(
+      { type: 'put', origin: NO_ORIGIN, key: bytes(key), value: bytes(value) },
+      recorded(task, { kind: 'put', keys: [key], value }, end),
+      { token },
+    );
   };
   /** Goes on when the step was acknowledged. */
   const then =
@@ -45,7 +36,7 @@ export function performRights(caller: Caller, index: number, done: () => void): 
   const mustFail =
     (what: string, next: () => void): End =>
     (outcome, response) => {
-      if (outcome === 'ok') throw safety('rights', `${name} ${what}: ${shown(response)}`);
+      if (outcome === 'ok') throw safety('rights', `${name} ${what}: ${JSON.stringify(response)}`);
       next();
     };
 
@@ -85,7 +76,7 @@ export function performRights(caller: Caller, index: number, done: () => void): 
   };
   const useIt: End = (outcome, response) => {
     if (outcome === 'refused')
-      throw safety('rights', `${name} was refused what it has a right to: ${shown(response)}`);
+      throw safety('rights', `${name} was refused what it has a right to: ${JSON.stringify(response)}`);
     put('other', mustFail('wrote a key that it has no right to', revokeWhileUsed));
   };
   send(
@@ -97,12 +88,4 @@ export function performRights(caller: Caller, index: number, done: () => void): 
       ),
     ),
   );
-}
-
-function bytes(text: string): Buffer {
-  return Buffer.from(text, 'latin1');
-}
-
-function shown(response: Response | null): string {
-  return JSON.stringify(response);
 }

@@ -13,38 +13,63 @@ import {
   type Revision,
   type WatchMessage,
 } from '@kvd/protocol';
-import type { VirtualClock } from '../run/clock.js';
 import { showEvent, showPlainEvent } from '../judges/answers.js';
-import type { Random } from '../run/random.js';
-import type { Reference } from '../reference/reference.js';
-import type { PlainRange } from '../reference/versions.js';
 import { safety } from '../judges/violation.js';
+import { type Connections, UNHEARD, type WatchLink } from '../network/connections.js';
+import type { PlainRange } from '../reference/versions.js';
+import type { Cluster } from '../run/cluster.js';
+import { Random } from '../run/random.js';
+import { BANK, bytesOf, EVERYTHING_THERE_IS, keyAt } from './keys.js';
 
-/** A connection of a watcher to a replica. After `close` the watcher hears nothing of it. */
-export interface WatchLink {
-  send(frame: Uint8Array): void;
-  close(): void;
+/** What the watchers need of the world. */
+interface WatchedWorld extends Cluster {
+  readonly connections: Connections;
 }
 
-export interface WatchNetwork {
-  readonly replicaIds: readonly ReplicaId[];
-  /**
-   * Connects to a replica, or returns null when nobody listens there. A `slow` watcher does not read as fast
-   * as it is told. `lost` is called when the replica is gone.
-   */
-  connect(
-    to: ReplicaId,
-    slow: boolean,
-    hears: (frame: Uint8Array) => void,
-    lost: () => void,
-  ): WatchLink | null;
+/** The length of a short watch, in election time-outs. */
+const LASTS_ELECTIONS = 3;
+/** The watches of a client are numbered from here on, so that the trace tells them from the plan's. */
+const OF_CLIENTS = 100;
+
+/** Makes the watchers of the plan. */
+export function createWatchers(world: WatchedWorld): SimWatcher[] {
+  return world.plan.operations
+    .filter(({ kind }) => kind === 'watch')
+    .map(({ dice = 0, key, atMs }, id) => {
+      const own = new Random(dice, 'watch');
+      const range = own.pick([
+        EVERYTHING_THERE_IS,
+        { from: keyAt(key), to: '' },
+        { from: 'k', to: 'l' },
+        BANK,
+      ]);
+      const random = own.fork('dice');
+      const watcher = new SimWatcher(id, range, world, random);
+      world.clock.at(atMs, () => {
+        // Begins now, at the first revision, or at one that may not exist yet.
+        const { revision } = world.reference;
+        watcher.start(random.pick([0, 1, Math.max(1, revision - 5), revision + 2]));
+      });
+      return watcher;
+    });
+}
+
+/** Watches everything from this revision on (0: now), beginning at this replica, and stops after a while. */
+export function watchForAWhile(
+  world: WatchedWorld,
+  client: number,
+  at: ReplicaId,
+  fromRevision: Revision,
+  dice: Random,
+): void {
+  const watcher = new SimWatcher(OF_CLIENTS + client, EVERYTHING_THERE_IS, world, dice);
+  watcher.start(fromRevision, at);
+  world.clock.after(LASTS_ELECTIONS * world.plan.electionTimeoutMs, () => watcher.end());
 }
 
 export class SimWatcher {
   /** The first revision that it has not been told yet. 0: the first replica says where to begin. */
   next = 0;
-  /** Number of events that it was told. */
-  told = 0;
   private readonly withPrevious: boolean;
   private readonly movesMs: number;
   private readonly reconnectMs: number;
@@ -54,34 +79,24 @@ export class SimWatcher {
   private previous: number | null = null;
   /** The last batch ended within revision `next`; this many events of it have come. */
   private partial = 0;
-  private started = false;
   private isOver = false;
 
   constructor(
     readonly id: number,
     private readonly range: PlainRange,
-    private readonly network: WatchNetwork,
-    private readonly reference: Reference,
-    private readonly clock: VirtualClock,
+    private readonly world: WatchedWorld,
     private readonly random: Random,
-    electionTimeoutMs: number,
   ) {
+    const { electionTimeoutMs } = world.plan;
     this.withPrevious = random.chance(0.6);
     this.movesMs = electionTimeoutMs * random.pick([2, 8, 80]);
     this.reconnectMs = electionTimeoutMs / 8;
   }
 
-  start(): void {
-    // Begins now, at the first revision, or at one that may not exist yet.
-    const { revision } = this.reference;
-    this.startAt(this.random.pick([0, 1, Math.max(1, revision - 5), revision + 2]));
-  }
-
-  /** Begins at this revision; 0: now. */
-  startAt(revision: Revision): void {
-    this.started = true;
+  /** Begins at this revision; 0: now. `first` is the replica to ask first. Absent: any. */
+  start(revision: Revision, first?: ReplicaId): void {
     this.next = revision;
-    this.connect();
+    this.connect(first);
     this.moveLater();
   }
 
@@ -93,8 +108,7 @@ export class SimWatcher {
 
   /** True when it has been told everything that the reference has for it. */
   get hasCaughtUp(): boolean {
-    if (!this.started || this.next === 0) return true;
-    return this.expected(this.reference.revision).length <= this.partial;
+    return this.next === 0 || this.expected(this.world.reference.revision).length <= this.partial;
   }
 
   describe(): string {
@@ -102,10 +116,10 @@ export class SimWatcher {
   }
 
   private moveLater(): void {
-    this.clock.after(this.random.exponential(this.movesMs), () => {
+    this.world.clock.after(this.random.exponential(this.movesMs), () => {
       if (this.isOver) return;
       this.drop();
-      this.clock.after(this.random.exponential(this.reconnectMs * 4), () => this.connect());
+      this.connectLater(4);
       this.moveLater();
     });
   }
@@ -118,45 +132,45 @@ export class SimWatcher {
     link.close();
   }
 
-  private connect(): void {
+  private connectLater(factor = 1): void {
+    this.world.clock.after(this.random.exponential(this.reconnectMs * factor), () => this.connect());
+  }
+
+  private connect(to?: ReplicaId): void {
     if (this.isOver || this.link !== null) return;
-    const { network, random, range, reconnectMs } = this;
-    const again = (): void => this.clock.after(random.exponential(reconnectMs), () => this.connect());
-    const link = network.connect(
-      random.pick(network.replicaIds),
+    const { world, random } = this;
+    const anybody = random.pick(world.hosts).id;
+    const link = world.connections.watch(
+      this.id,
+      to ?? anybody,
       random.chance(0.2),
       (frame) => {
-        if (this.link === link) this.hears(frame);
+        if (this.link !== link) return;
+        decodeServerFrame(frame, {
+          ...UNHEARD,
+          onWatchMessage: (watchId, message) => {
+            if (watchId === this.watchId) this.take(message);
+          },
+        });
       },
       () => {
         if (this.link !== link) return;
         this.link = null;
-        again();
+        this.connectLater();
       },
     );
-    if (link === null) return again();
+    if (link === null) return this.connectLater();
     this.link = link;
     this.watchId += 1;
     this.previous = null;
     this.partial = 0;
     link.send(
       encodeWatch(this.watchId, {
-        from: Buffer.from(range.from, 'latin1'),
-        to: Buffer.from(range.to, 'latin1'),
+        ...bytesOf(this.range),
         fromRevision: this.next,
         previous: this.withPrevious,
       }),
     );
-  }
-
-  private hears(frame: Uint8Array): void {
-    decodeServerFrame(frame, {
-      onWelcome: () => undefined,
-      onResponse: () => undefined,
-      onWatchMessage: (watchId, message) => {
-        if (watchId === this.watchId) this.take(message);
-      },
-    });
   }
 
   private take(message: WatchMessage): void {
@@ -168,8 +182,7 @@ export class SimWatcher {
         this.previous = message.revision;
         return;
       case 'events':
-        this.takeEvents(message);
-        return;
+        return this.takeEvents(message);
       case 'progress': {
         const missed = this.expected(message.revision)[this.partial];
         if (missed !== undefined)
@@ -192,7 +205,6 @@ export class SimWatcher {
     for (const [i, event] of shown.entries())
       if (event !== expected[i]) throw this.wrong(`is told ${event}, and not ${expected[i] ?? 'nothing'}`);
     if (!more && shown.length < expected.length) throw this.wrong(`is not told ${expected[shown.length]}`);
-    this.told += events.length;
     if (more) {
       const before = revision > this.next ? 0 : this.partial;
       this.partial = before + events.filter((event) => revisionOf(event) === revision).length;
@@ -204,7 +216,7 @@ export class SimWatcher {
   }
 
   private takeEnd({ code, message, resumeRevision }: Extract<WatchMessage, { type: 'ended' }>): void {
-    const compactRevision = this.reference.compactRevisionOf(this.range);
+    const compactRevision = this.world.reference.compactRevisionOf(this.range);
     if (code === 'KVD_BAD_REQUEST') throw this.wrong(`was ended: ${message}`);
     if (code === 'KVD_COMPACTED') {
       if (this.next > compactRevision) throw this.wrong(`was told that it is compacted: ${message}`);
@@ -217,12 +229,12 @@ export class SimWatcher {
     }
     this.link?.close();
     this.link = null;
-    this.clock.after(this.random.exponential(this.reconnectMs), () => this.connect());
+    this.connectLater();
   }
 
   /** The events that it has to be told, from revision `next` through `through`. */
   private expected(through: number): string[] {
-    return this.reference.versions
+    return this.world.reference.versions
       .events(this.range, this.next, through)
       .flatMap(({ revision, events }) =>
         events.map((event) => showPlainEvent(revision, event, this.withPrevious)),

@@ -1,0 +1,143 @@
+/**
+ * Records what the clients saw, and judges whether a single copy could have shown it. The recorder and the checker are
+ * those of drills (@kvd/checker). For them a scan is a read of each key, and the deletion of a range a deletion of each
+ * key. Transactions use other keys, and the reference judges them.
+ *
+ * The checker's search may stay undecided. These rules need none, because every answer names a revision:
+ *
+ * - An operation that began after another one ended has no lower revision. A mutation has a higher one, its own.
+ * - A put that certainly failed is never seen.
+ * - A read at a revision sees what the reference has there (answers.ts).
+ */
+import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
+import { type Entry, hasChanged, type Response } from '@kvd/protocol';
+import { text } from '../reference/plain-txn.js';
+import { safety } from './violation.js';
+
+/** A longer search leaves a key undecided. */
+const STEPS_MAX = 200_000;
+
+/** `failed`: certainly without effect. `unknown`: it may take effect at any later time. */
+type Outcome = 'ok' | 'failed' | 'unknown';
+
+/** For each kind of operation: what the checker takes it for, and the type of its answer. */
+const KINDS = {
+  get: ['get', 'entry'],
+  scan: ['get', 'page'],
+  put: ['put', 'put'],
+  delete: ['delete', 'deleted'],
+  'delete-range': ['delete', 'deleted'],
+  txn: ['get', 'txn'],
+} as const;
+
+export interface Asked {
+  readonly kind: keyof typeof KINDS;
+  readonly keys: readonly string[];
+  /** The value of a put. No two puts write the same value. */
+  readonly value?: string;
+}
+
+export class History {
+  readonly operations: { readonly client: number; outcome: Outcome | 'open' }[] = [];
+  /** Every key that was asked for. */
+  readonly keys = new Set<string>();
+  private readonly recorder: HistoryRecorder;
+  /** Of the operations that have ended, the one with the highest revision. */
+  private latest = { revision: 0, name: '' };
+  private readonly takers = new Map<number, string>();
+
+  constructor(private readonly nowMs: () => number) {
+    this.recorder = new HistoryRecorder({ now: nowMs });
+  }
+
+  /**
+   * Records the begin of an operation. Returns the function that records its end, and returns the revision of its answer,
+   * or 0. That function throws a Violation.
+   */
+  begin(
+    index: number,
+    client: number,
+    { kind, keys, value = '' }: Asked,
+  ): (outcome: Outcome, response: Response | null) => number {
+    const { recorder, latest } = this;
+    const [op, expected] = KINDS[kind];
+    const operation: History['operations'][number] = { client, outcome: 'open' };
+    this.operations.push(operation);
+    for (const key of keys) this.keys.add(key);
+    const calls = keys.map((key) => ({
+      key,
+      id: recorder.invoke(String(client), op === 'put' ? { op, key, value } : { op, key }),
+    }));
+    const complete = (completionOf: (key: string) => Completion): void => {
+      for (const { key, id } of calls) recorder.complete(id, completionOf(key));
+    };
+    const calledMs = this.nowMs();
+    return (outcome, response) => {
+      operation.outcome = outcome;
+      if (outcome !== 'ok') {
+        complete(() => ({ outcome: outcome === 'failed' ? 'fail' : outcome }));
+        return 0;
+      }
+      const answer = response?.type === 'result' ? response.result : response;
+      if (answer?.type !== expected)
+        throw safety('answers', `operation #${index}, a ${kind}, was answered ${JSON.stringify(response)}`);
+      const { revision } = answer;
+      const entries = answer.type === 'page' ? answer.entries : answer.type === 'entry' ? [answer.entry] : [];
+      complete((key) => ({
+        outcome,
+        ...(op === 'get' && readOf(entries.find((entry) => entry !== null && text(entry.key) === key))),
+        ...(kind === 'put' && { revision }),
+        ...(kind === 'delete' && answer.type === 'deleted' && { revision, deleted: answer.deleted }),
+      }));
+
+      const what = `${keys.join(' ')}${value && ` = ${value}`}`;
+      const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${calledMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
+      // Deleting nothing takes no revision, nor does a transaction that changes nothing.
+      const took =
+        answer.type === 'put' ||
+        (answer.type === 'deleted' && answer.deleted > 0) ||
+        (answer.type === 'txn' && answer.results.some(hasChanged));
+      if (revision < latest.revision + Number(took))
+        throw safety('linearizability', `${name} comes before ${latest.name}, which ended before it began`);
+      if (took && this.takers.has(revision))
+        throw safety('linearizability', `${name} has the same revision as ${this.takers.get(revision)}`);
+      if (took) this.takers.set(revision, name);
+      if (revision > this.latest.revision) this.latest = { revision, name };
+      return revision;
+    };
+  }
+
+  /**
+   * Judges the whole history. `finals` is what each replica holds at the end, or empty when they have not caught up.
+   * `isWhole` says that the history contains every mutation, so that revisions can be counted.
+   */
+  judge(finals: readonly FinalRead[], isWhole = true): void {
+    const { operations } = this.recorder.history();
+    const failed = new Set<unknown>(
+      operations.flatMap((put) => (put.op === 'put' && put.outcome === 'fail' ? put.value : [])),
+    );
+    for (const read of operations)
+      if (read.op === 'get' && failed.has(read.value))
+        throw safety(
+          'linearizability',
+          `client ${read.client} sees ${read.value} at ${read.key}, whose put failed for certain`,
+        );
+    const { verdict, linearizability, lost, repeated, revisions } = checkHistory(
+      { operations, finals, ...(isWhole && { baseRevision: 0 }) },
+      { stepLimit: STEPS_MAX, violationsMax: 1 },
+    );
+    if (verdict !== 'violated') return;
+    const [finding] = [...linearizability.violations, ...lost.list, ...repeated.list, ...revisions.list];
+    throw safety(
+      finding && 'kind' in finding ? finding.kind : 'linearizability',
+      finding?.explanation ?? 'no order explains the history',
+    );
+  }
+}
+
+/** An entry, or that there is none, as the checker takes it. */
+export function readOf(entry: Entry | null | undefined): Omit<FinalRead, 'replica' | 'key'> {
+  return entry
+    ? { value: text(entry.value), modRevision: entry.modRevision, version: entry.version }
+    : { value: null };
+}

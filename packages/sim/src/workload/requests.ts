@@ -1,0 +1,89 @@
+/** What all operations of the workload share: how they ask, and how they read answers. */
+import {
+  type Command,
+  type CommandResult,
+  encodeCommand,
+  type ErrorCode,
+  type Origin,
+  type Response,
+  type ScanRequest,
+} from '@kvd/protocol';
+import type { Asked } from '../judges/history.js';
+import type { Operation } from '../plan/plan.js';
+import type { PlainRange } from '../reference/versions.js';
+import type { Random } from '../run/random.js';
+import type { Caller, End } from './caller.js';
+import { bytes, bytesOf } from './keys.js';
+
+/** An operation of the plan that a client performs. */
+export interface Task extends Operation {
+  readonly caller: Caller;
+  /** Its place in the plan. */
+  readonly index: number;
+  readonly random: Random;
+  /** Makes another random stream. What is drawn from it leaves the other draws of a seed as they are. */
+  readonly stream: (name: string) => Random;
+  /** Says that the client may begin its next operation. */
+  readonly done: () => void;
+}
+
+export type Performers = Record<string, (task: Task) => void>;
+
+/** Sends a mutation under the next number of the client's session. Without a session it is never sent twice. */
+export function mutateOnce(
+  caller: Caller,
+  command: (origin: Origin) => Command,
+  end: End,
+  accepts: readonly ErrorCode[] = [],
+): void {
+  const { origin, settle } = caller.number();
+  caller.mutate(command(origin), { retrySafe: origin.session > 0, accepts }, (...ended) => {
+    settle();
+    end(...ended);
+  });
+}
+
+/** Puts a command under an idempotency key. It is done once, however often it is sent. */
+export function keyed(key: string, command: Command): Command {
+  return { type: 'keyed', idempotencyKey: bytes(key), command: encodeCommand(command) };
+}
+
+/** Records in the history that an operation begins. Returns an End that records its end, and then calls `end`. */
+export function recorded({ caller, index, done }: Task, asked: Asked, end: End = done): End {
+  const ended = caller.history.begin(index, caller.id, asked);
+  return (outcome, response, sentMs) => {
+    caller.ledger.saw(ended(outcome === 'refused' ? 'failed' : outcome, response));
+    end(outcome, response, sentMs);
+  };
+}
+
+/** The result of a mutation, if it is of this type. */
+export function resultOf<Type extends CommandResult['type']>(
+  response: Response | null,
+  type: Type,
+): (CommandResult & { readonly type: Type }) | null {
+  return response?.type === 'result' && response.result.type === type
+    ? (response.result as CommandResult & { readonly type: Type })
+    : null;
+}
+
+/** Asks for a whole range at a revision; 0 is the present one. */
+export function scanOf(
+  range: PlainRange,
+  revision: number,
+  timeoutMs: number,
+  more: Partial<ScanRequest> = {},
+): ScanRequest {
+  return {
+    type: 'scan',
+    timeoutMs,
+    consistency: 'linearizable',
+    ...bytesOf(range),
+    revision,
+    limit: 0,
+    keysOnly: false,
+    countOnly: false,
+    reverse: false,
+    ...more,
+  };
+}

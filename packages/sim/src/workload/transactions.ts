@@ -1,0 +1,111 @@
+/** Draws transactions: a few compares and operations on a few keys. If one of them fails, none may take effect. */
+import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/protocol';
+import { type Random, times } from '../run/random.js';
+import { boxAt, bytes, bytesOf, PLOTS, plotAt } from './keys.js';
+import type { Task } from './requests.js';
+
+export type TxnParts = Omit<TxnCommand, 'type' | 'origin'>;
+
+const COMPARISONS = ['=', '!=', '<', '>'] as const;
+
+/** A transaction that compares nothing. */
+export function always(...success: readonly TxnOperation[]): TxnParts {
+  return { compares: [], success, failure: [] };
+}
+
+export function drawParts({ random, stream, key, index }: Task): TxnParts {
+  const parts = {
+    compares: times(random.integer(0, 2), () => drawCompare(random, key)),
+    success: drawBranch(random),
+    failure: random.chance(0.5) ? drawBranch(random) : [],
+    ranges: drawRanges(stream('ranges')),
+  };
+  return withEntries(stream('entries'), withManyRanges(stream('many ranges'), parts), index);
+}
+
+function drawCompare(random: Random, index: number): Compare {
+  const key = bytes(boxAt(index + random.integer(0, 1)));
+  const comparison = random.pick(COMPARISONS);
+  const target = random.pick(['exists', 'value', 'version', 'create-revision', 'mod-revision', 'lease']);
+  if (target === 'exists') return { key, target, exists: random.chance(0.5) };
+  if (target === 'value') return { key, target, comparison, value: bytes(String(random.integer(0, 5))) };
+  return { key, target, comparison, number: random.pick([0, 1, 2, 10, 40]) };
+}
+
+/** Draws the operations of one branch. Each key is changed at most once. A get sees what was done before it. */
+function drawBranch(random: Random): TxnOperation[] {
+  const operations = random.sample(times(4, boxAt), random.integer(1, 4)).map((key): TxnOperation => {
+    const type = random.pick(['put', 'put', 'put', 'add', 'delete', 'nothing']);
+    if (type === 'add') return op.add(key, random.integer(-3, 3));
+    if (type === 'delete') return op.delete(key);
+    if (type === 'nothing') return op.put(key, '');
+    const isLeased = random.chance(0.06);
+    const value = random.pick(['1', '2', 'x']);
+    return op.put(key, value, isLeased ? { lease: 1 } : { keepLease: value === 'x' });
+  });
+  if (random.chance(0.15)) operations.push(op.deleteRange({ from: 'ty', to: 'tz' }));
+  if (random.chance(0.4)) operations.push(op.get(boxAt(random.integer(0, 3))));
+  return operations;
+}
+
+function drawRanges(random: Random): RangeCompare[] {
+  if (!random.chance(0.5)) return [];
+  const range = bytesOf({ from: boxAt(random.integer(0, 1)), to: 'ty' });
+  const comparison = random.pick(COMPARISONS);
+  const target = random.pick(['count', 'count', 'version', 'value']);
+  if (target === 'value')
+    return [{ ...range, target, comparison, value: bytes(random.pick(['1', '2', 'x'])) }];
+  return [{ ...range, target, comparison, number: random.pick([1, 2, 3]) }];
+}
+
+/** Sometimes adds deletions of many ranges, often more than older members understand, or puts some of the keys in them. */
+function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
+  if (random.chance(0.6)) return parts;
+  const { ranges, success, failure } = parts;
+  const plots = random.sample([...Array(PLOTS).keys()], random.chance(0.4) ? 4 : random.integer(5, PLOTS));
+  if (random.chance(0.5))
+    return { ...parts, success: [...success, ...plots.map((plot) => op.put(plotAt(plot), String(plot)))] };
+  const fields = plots.map((plot) => bytesOf({ from: plotAt(plot), to: plotAt(plot + 1) }));
+  const reaped = fields.map((field) => op.deleteRange(field));
+  const number = random.chance(0.8) ? 2 : 1;
+  const counted = fields.map(
+    (field): RangeCompare => ({ ...field, target: 'count', comparison: '<', number }),
+  );
+  return {
+    ...parts,
+    ranges: random.chance(0.3) ? [...ranges, ...counted] : ranges,
+    success: [...success, ...reaped],
+    failure: random.chance(0.5) ? [...failure, ...reaped] : failure,
+  };
+}
+
+/**
+ * Lets some transactions add entries to journals and jobs to queues, or delete all of them. `index` is the number of the
+ * transaction: no two write the same value.
+ */
+function withEntries(random: Random, parts: TxnParts, index: number): TxnParts {
+  if (random.chance(0.5)) return parts;
+  const entries = random.chance(0.3)
+    ? [op.deleteRange({ prefix: 'kvd/' })]
+    : times(random.integer(1, 3), (i) => drawEntry(random, `${index}.${i}`));
+  // Other operations are often refused, and these with them.
+  if (random.chance(0.5)) return always(...entries);
+  return { ...parts, success: [...parts.success, ...entries], failure: [...parts.failure, ...entries] };
+}
+
+function drawEntry(random: Random, value: string): TxnOperation {
+  const name = random.pick(['a', 'a', 'b']);
+  if (random.chance(0.5)) return op.append(name, value);
+  return {
+    type: 'enqueue',
+    queue: name,
+    data: bytes(JSON.stringify(value)),
+    id: random.pick(['', '', 'x', 'y']),
+    delayMs: random.pick([0, 0, 700]),
+    attempts: random.integer(1, 5),
+    backoffMs: 100,
+    ...(name === 'a' && {
+      terms: { startMs: 0, attemptTimeoutMs: 0, keepMs: 0, priority: random.pick([0, 0, 7]) },
+    }),
+  };
+}
