@@ -9,11 +9,11 @@ import {
   COUNTER_KEY,
   nextDataCall,
   type Transfer,
-} from '../src/drill/model/calls.js';
-import { guardedWrites } from '../src/drill/model/guarded.js';
-import { Judge } from '../src/drill/model/judge.js';
-import { Ledger } from '../src/drill/model/ledger.js';
-import { difference, type SeenEvent, Sighting } from '../src/drill/model/sighting.js';
+} from '../src/drill/load/workload.js';
+import { guardedWrites } from '../src/drill/drills/programs.js';
+import { DataJudge } from '../src/drill/judge/data-judge.js';
+import { Ledger } from '../src/drill/judge/ledger.js';
+import { difference, type SeenEvent, Sighting } from '../src/drill/judge/sighting.js';
 import { seededRandom } from '../src/random.js';
 
 const [FIRST = '', SECOND = ''] = ACCOUNT_KEYS;
@@ -24,9 +24,9 @@ const MOVED = revision(2, put(FIRST, '95'), put(SECOND, '105'));
 t.test('a correct history has no findings', (t) => {
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(2));
-  ledger.noteTxn({ op: 'add' }, { ...done(3), sums: ['1'] });
-  ledger.noteAudit({ revision: 2, floor: 2, balances: balances({ [FIRST]: '95', [SECOND]: '105' }) });
-  ledger.noteAudit({ revision: 0, floor: 1, balances: balances({}) });
+  ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '1' });
+  ledger.noteAudit(2, balances({ [FIRST]: '95', [SECOND]: '105' }), 2);
+  ledger.noteAudit(0, balances({}), 1);
   t.same(judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '1'))]), []);
   t.end();
 });
@@ -34,8 +34,8 @@ t.test('a correct history has no findings', (t) => {
 t.test('a bank that loses money is found in the history and in scans', (t) => {
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(2));
-  ledger.noteAudit({ revision: 0, floor: 0, balances: balances({ [FIRST]: '96' }) });
-  ledger.noteAudit({ revision: 1, floor: 0, balances: balances({ [FIRST]: '99' }) });
+  ledger.noteAudit(0, balances({ [FIRST]: '96' }), 0);
+  ledger.noteAudit(1, balances({ [FIRST]: '99' }), 0);
   const found = judged(ledger, [OPENING, revision(2, put(FIRST, '95'))]);
   t.match(found, [
     /^bank: a scan found 1996 on 20 accounts, not 2000 on 20/,
@@ -51,15 +51,15 @@ t.test('a bank that loses money is found in the history and in scans', (t) => {
 t.test('a lost transfer or addition is found, and one that nobody asked for', (t) => {
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(9));
-  ledger.noteTxn({ op: 'add' }, { ...done(10), sums: ['1'] });
-  ledger.noteTxn({ op: 'add' }, { ...done(3), sums: ['7'] });
+  ledger.noteTxn({ op: 'add' }, { ...done(10), sum: '1' });
+  ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '7' });
   const found = judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '2'))]);
   t.match(found, [
     /^counter: an addition was told 7, the history has 2 at revision 3/,
     /^counter: revision 3 took the counter from 0 to 2/,
     /^bank: an acknowledged transfer, revision 9, is lost/,
-    /^counter: an acknowledged addition, revision 10, is lost/,
     /^bank: 1 transfers were done that no client was told of, but only 0 have an unknown outcome/,
+    /^counter: an acknowledged addition, revision 10, is lost/,
   ]);
   t.end();
 });
@@ -68,8 +68,8 @@ t.test('a transaction that began after an acknowledgement must have a later revi
   const ledger = new Ledger();
   ledger.noteTxn(TRANSFER, done(2), 0);
   t.equal(ledger.highest, 2);
-  ledger.noteTxn({ op: 'add' }, { ...done(3), sums: ['1'] }, 3);
-  ledger.noteAudit({ revision: 0, floor: 2, balances: balances({}) });
+  ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '1' }, 3);
+  ledger.noteAudit(0, balances({}), 2);
   t.same(judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '1'))]), [
     'bank: a transaction that began after revision 3 was acknowledged took 3',
     'bank: a scan that began after revision 2 found the accounts as they were through revision 1',
@@ -78,24 +78,21 @@ t.test('a transaction that began after an acknowledgement must have a later revi
 });
 
 t.test('a history that differs from what a client was told is found', (t) => {
-  const judge = new Judge(new Ledger());
+  const judge = new DataJudge(new Ledger());
   judge.take(OPENING);
   judge.take(revision(2, put('drill/1', 'a')));
   judge.take(revision(3, remove('drill/1')));
   judge.take(revision(4, put('drill/2', 'b')));
   const told = { start: 1, end: 2, client: 'c', outcome: 'ok' } as const;
-  judge.finish(
-    [
-      { ...told, op: 'put', key: 'drill/1', value: 'a', revision: 2 },
-      { ...told, op: 'put', key: 'drill/1', value: 'c', revision: 3 },
-      { ...told, op: 'delete', key: 'drill/3', deleted: 0, revision: 3 },
-      { ...told, op: 'put', key: 'drill/2', value: 'b', revision: 4 },
-      { ...told, op: 'delete', key: 'drill/2', deleted: 1, revision: 5 },
-    ],
-    [],
-  );
+  judge.finish([
+    { ...told, op: 'put', key: 'drill/1', value: 'a', revision: 2 },
+    { ...told, op: 'put', key: 'drill/1', value: 'c', revision: 3 },
+    { ...told, op: 'delete', key: 'drill/3', deleted: 0, revision: 3 },
+    { ...told, op: 'put', key: 'drill/2', value: 'b', revision: 4 },
+    { ...told, op: 'delete', key: 'drill/2', deleted: 1, revision: 5 },
+  ]);
   t.same(
-    judge.findings.map(({ text }) => text),
+    judge.report.findings.map(({ text }) => text),
     [
       "'put drill/1 c' took revision 3, where the history has 'delete drill/1'",
       "'delete drill/2' took revision 5, where the history has 'nothing'",
@@ -118,29 +115,29 @@ t.test('unknown outcomes explain changes that no client was told of, until they 
     return { status: 'applied', result: { type: 'txn', revision: 3, succeeded: true, results: [] } };
   });
   t.same(judged(ledger, history), []);
-  t.equal(ledger.open.length, 1, 'one is still open');
-  t.same(ledger.unknown, { transfers: 1, transfersDone: 0, increments: 2, incrementsDone: 1 });
+  t.match(ledger.books.transfer, { unknown: 1, unknownDone: 0, open: 1 }, 'one is still open');
+  t.match(ledger.books.add, { unknown: 2, unknownDone: 1, open: 0 });
   const more = [...history, revision(4, put(COUNTER_KEY, '2'))];
   t.match(judged(ledger, more), [/^counter: 1 additions were done that no client was told of/]);
 });
 
 t.test('an operation with two revisions is found, and a revision without an operation', (t) => {
-  const judge = new Judge(new Ledger());
+  const judge = new DataJudge(new Ledger());
   judge.take({ ...OPENING, operationId: '5.1' });
   judge.take({ ...revision(2, put('drill/1', 'a')), operationId: '5.2' });
   judge.take({ ...revision(3, put('drill/1', 'a')), operationId: '5.2' });
   judge.take({ ...revision(5, put('drill/1', 'b')), idempotencyKey: 'k' });
   const times = { start: 1, end: 2, client: 'c' };
-  judge.finish([{ ...times, op: 'put', key: 'drill/1', value: 'a', outcome: 'ok' }], []);
+  judge.finish([{ ...times, op: 'put', key: 'drill/1', value: 'a', outcome: 'ok' }]);
   t.match(
-    judge.findings.map(({ text }) => text),
+    judge.report.findings.map(({ text }) => text),
     [
       /^operation 5.2 was done twice, in revisions 2 and 3/,
       /^after revision 3 the history has 5/,
       /^puts and deletes took 3 revisions, but only 1 can have taken one/,
     ],
   );
-  t.equal(judge.repeated, 3);
+  t.equal(judge.report.repeated, 3);
   t.end();
 });
 
@@ -210,18 +207,19 @@ t.test('a seed repeats the transactions', (t) => {
 });
 
 function judged(ledger: Ledger, history: readonly HistoryRevision[]): string[] {
-  const judge = new Judge(ledger);
+  const judge = new DataJudge(ledger);
   for (const each of history) judge.take(each);
-  judge.finish([], []);
-  return judge.findings.map(({ about, text }) => `${about}: ${text}`);
+  judge.finish([]);
+  return judge.report.findings.map(({ about, text }) => `${about}: ${text}`);
 }
 
 function done(at: number) {
-  return { outcome: 'ok', revision: at, succeeded: true, sums: [] } as const;
+  return { outcome: 'ok', revision: at, succeeded: true } as const;
 }
 
-function balances(other: Readonly<Record<string, string>>): Map<string, string> {
-  return new Map(ACCOUNT_KEYS.map((key) => [key, other[key] ?? String(ACCOUNT_START)]));
+function balances(other: Readonly<Record<string, string>>) {
+  const entries = ACCOUNT_KEYS.map((key) => ({ key, value: other[key] ?? String(ACCOUNT_START) }));
+  return { outcome: 'ok', entries } as const;
 }
 
 type Told = Pick<WatchEvent, 'type' | 'createRevision'> & { readonly name: string; readonly value: string };

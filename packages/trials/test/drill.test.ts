@@ -83,7 +83,8 @@ t.test('dialling a proxy whose target does not listen fails', async (t) => {
 
 t.test('a replica dials the proxies of its own links', async (t) => {
   const addressOf = (id: number): string => `127.0.0.1:${9_000 + id}`;
-  const network = await Network.open([1, 2, 3], addressOf, Math.random);
+  const network = new Network();
+  await network.open([1, 2, 3], addressOf, Math.random);
   t.teardown(() => network.close());
   const lists = [1, 2, 3].map((id) => network.dialOf(id).split(','));
   t.same(
@@ -108,7 +109,6 @@ t.test('an HTTP client says "not done" only when that is certain', async (t) => 
     response.writeHead(status).end(status === 200 ? '{"revision":7}' : '{"code":"KVD_X","message":"x"}');
   });
   const client = new FaithfulClient(() => server, 'c1');
-  t.teardown(() => client.close());
   const done = await client.perform({ op: 'put', key: 'a', value: '1' });
   t.same(done, { outcome: 'ok', revision: 7 }, 'after an unknown outcome it asks again until it knows');
   t.equal(keys.length, 3);
@@ -123,7 +123,6 @@ t.test('an HTTP client says "not done" only when that is certain', async (t) => 
 t.test('a request without an answer has an unknown outcome', async (t) => {
   const server = await serve(t, (request) => request.socket.destroy());
   const client = new FaithfulClient(() => server, 'c1');
-  t.teardown(() => client.close());
   t.match(await client.perform({ op: 'delete', key: 'a' }), { outcome: 'unknown' });
   t.match(await client.perform({ op: 'get', key: 'a' }), { outcome: 'fail' }, 'a read is never unknown');
 });
@@ -149,7 +148,6 @@ t.test('reads over HTTP return everything that the checker can use', async (t) =
     else response.writeHead(200, { 'Kvd-Mod-Revision': '3', 'Kvd-Version': '2' }).end('ä');
   });
   const client = new FaithfulClient(() => server, 'c1');
-  t.teardown(() => client.close());
   t.same(await client.perform({ op: 'get', key: 'a' }), {
     outcome: 'ok',
     value: 'ä',
@@ -186,8 +184,7 @@ t.test('a seed repeats the operations, and no value is written twice', (t) => {
 });
 
 t.test('the longest time without a success has a start and an end', (t) => {
-  const options = { clients: 2, seed: 1, endpoints: ['127.0.0.1:1'], now: () => 0 };
-  const load = new Load(options);
+  const load = new Load({ clients: 2, seed: 1 }, [], () => 0);
   t.same(load.longestGap(0, 1_000), { ms: 1_000, atMs: 0 }, 'nothing ever succeeded');
   load.successes.push(100, 150, 700, 900);
   t.same(load.longestGap(0, 1_000), { ms: 550, atMs: 150 });

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'tap';
-import { StreamWatcher } from '../src/drill/model/stream-watcher.js';
+import { StreamWatcher } from '../src/drill/load/watchers.js';
 import { serve } from '../../kvctl/test/serve.js';
 
 const PIECE = 'x'.repeat(1024);
@@ -21,6 +21,6 @@ test('a watcher takes a long event without stopping the process, in which the li
   t.teardown(() => watcher.close());
   // Searching all that has come for each new piece takes minutes.
   const deadlineMs = performance.now() + 20_000;
-  while (watcher.sighting.size === 0 && performance.now() < deadlineMs) await sleep(5);
+  while (watcher.sighting.last === 0 && performance.now() < deadlineMs) await sleep(5);
   t.strictSame(watcher.sighting.revisions, [7]);
 });

@@ -1,25 +1,24 @@
 /** Defines what a drill is: its name, what it does to a cluster under load, and what must hold afterwards. */
+import type { Effect } from './cluster/link-proxy.js';
 import type { Stage } from './stage.js';
 
 /** Thrown by `prepare` when this machine does not allow the drill, which is then skipped. */
-export class NotHere extends Error {
-  override name = 'NotHere';
-}
+export class NotHere extends Error {}
 
-export interface Drill {
+export interface DrillRow {
   readonly name: string;
   /** Says in a sentence what it does and what must hold. */
   readonly about: string;
-  /** The default number of replicas. */
-  readonly replicas: number;
-  /** The fewest replicas with which this drill makes sense. */
-  readonly replicasMin: number;
-  /** True when a majority is always up and connected, so that operations may only pause briefly. */
-  readonly goesOn: boolean;
+  /** The default number of replicas. Absent: 5. */
+  readonly replicas?: number;
+  /** The fewest replicas with which this drill makes sense. Absent: 3. */
+  readonly replicasMin?: number;
+  /** True when no majority may be there for a while. In other drills, operations may only pause briefly. */
+  readonly mayStall?: boolean;
+  /** What the links must have done in the end. Without that the drill would prove nothing. */
+  readonly links?: readonly Effect[];
   /** Says why the drill cannot run on this machine, or null. */
   readonly whyNot?: () => string | null;
-  /** More environment for the process of replica `id`. `dir` is the drill's scratch directory. */
-  readonly environment?: (dir: string, id: number) => NodeJS.ProcessEnv;
   /** Runs before the replicas start. @throws NotHere */
   readonly prepare?: (stage: Stage) => void;
   /** Inflicts the fault until the drill's time is over, and at least once. */
@@ -30,14 +29,12 @@ export interface Drill {
   readonly cleanUp?: (stage: Stage) => void;
 }
 
-/** The set-up of most drills. */
-export const FIVE_REPLICAS = { replicas: 5, replicasMin: 3, goesOn: true } as const;
-export const THREE_REPLICAS = { replicas: 3, replicasMin: 3, goesOn: true } as const;
+export interface Drill extends DrillRow {
+  readonly replicas: number;
+  readonly replicasMin: number;
+}
 
 /** An `inflict` that repeats `round`. */
 export function rounds(round: (stage: Stage) => Promise<void>): Drill['inflict'] {
-  return async (stage) => {
-    do await round(stage);
-    while (!stage.isOver);
-  };
+  return (stage) => stage.repeat(() => round(stage));
 }

@@ -1,5 +1,13 @@
 /** Inflicts faults on a cluster of real processes under load, and judges what clients saw. */
-export { DRILLS } from './catalogue.js';
+import type { Drill } from './drill.js';
+import { CLOCKS } from './drills/clocks.js';
+import { DISKS } from './drills/disks.js';
+import { LINKS } from './drills/links.js';
+import { MEMBERS } from './drills/members.js';
+import { PROCESSES } from './drills/processes.js';
+import { PROGRAMS } from './drills/programs.js';
+import { PROPOSERS } from './drills/proposers.js';
+
 export { Templates } from './cluster/templates.js';
 export type { Drill } from './drill.js';
 export { LiveProgress } from './report/live-progress.js';
@@ -7,3 +15,8 @@ export { reportPage } from './report/report-html.js';
 export { resultText, summaryText } from './report/report-text.js';
 export { type DrillResult, type DrillSetting, resultLine } from './report/result.js';
 export { runDrill } from './run-drill.js';
+
+/** All drills, in the order in which they are listed and run. */
+export const DRILLS: readonly Drill[] = [PROCESSES, LINKS, DISKS, MEMBERS, PROPOSERS, CLOCKS, PROGRAMS]
+  .flat()
+  .map((drill) => ({ replicas: 5, replicasMin: 3, ...drill }));

@@ -2,56 +2,36 @@
  * Gives a drill everything it works with: the cluster, its links, the load, random choices and time. Here it
  * also reports what it did and what it found.
  */
+import { connect, type KvdClient } from '@kvd/client';
 import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { pick } from '../random.js';
-import type { DrillCluster } from './cluster/drill-cluster.js';
-import type { Network } from './cluster/network.js';
-import type { ReplicaState } from './cluster/replica-state.js';
-import { request } from './http.js';
-import type { Load } from './load/load.js';
+import { pick, seededRandom } from '../random.js';
+import type { DrillCluster, ReplicaState, Test } from './cluster/drill-cluster.js';
+import { errorOf, request } from './cluster/http.js';
+import { Network } from './cluster/network.js';
+import { CONNECT_MS } from './load/drill-client.js';
+import { Load } from './load/load.js';
+import type { LiveProgress } from './report/live-progress.js';
+import type { Check, DrillSetting, Injection } from './report/result.js';
 
-/** Something that the drill did to the cluster. */
-export interface Injection {
-  /** Milliseconds since the load began. */
-  readonly atMs: number;
-  readonly what: string;
-}
-
-/** Something that must hold, and whether it did. */
-export interface Check {
-  readonly name: string;
-  readonly ok: boolean;
-  /** What was found, for people. */
-  readonly detail: string;
-}
-
-/** Drills change members with the code of `kvctl member`, and so try it, too. */
-export interface MemberTools {
-  readonly MembersClient: new (
-    endpoints: readonly string[],
-    timeoutMs: number,
-  ) => {
-    ask(): Promise<MembersReport>;
-    request(query: MembersQuery): Promise<MembersReport>;
+export interface StageOptions {
+  /** Is told how the drill goes on. */
+  readonly watcher: LiveProgress;
+  /** Drills change members with the code of `kvctl member`, and so try it, too. */
+  readonly members: {
+    readonly MembersClient: new (
+      endpoints: readonly string[],
+      timeoutMs: number,
+    ) => {
+      ask(): Promise<MembersReport>;
+      request(query: MembersQuery): Promise<MembersReport>;
+    };
+    progressOf(
+      change: MemberChange,
+      report: MembersReport,
+      leaderBefore: number,
+    ): { readonly isDone: boolean; readonly stage: string };
   };
-  readonly progressOf: (
-    change: MemberChange,
-    report: MembersReport,
-    leaderBefore: number,
-  ) => { readonly isDone: boolean; readonly stage: string };
-}
-
-export interface StageParts {
-  readonly members: MemberTools;
-  readonly cluster: DrillCluster;
-  readonly network: Network;
-  readonly load: Load;
-  readonly random: () => number;
-  readonly dir: string;
-  readonly durationMs: number;
-  readonly now: () => number;
-  readonly onInjection: (injection: Injection) => void;
 }
 
 const CALL_MS = 1_000;
@@ -59,30 +39,29 @@ const LEADER_MS = 20_000;
 const READY_MS = 30_000;
 
 export class Stage {
-  readonly cluster: DrillCluster;
-  readonly network: Network;
+  readonly network = new Network();
   readonly load: Load;
-  readonly dir: string;
   readonly random: () => number;
   readonly injections: Injection[] = [];
   readonly checks: Check[] = [];
+  /** Times count from here. It is set again when the load begins. */
+  beganMs = performance.now();
 
-  constructor(readonly parts: StageParts) {
-    ({
-      cluster: this.cluster,
-      network: this.network,
-      load: this.load,
-      dir: this.dir,
-      random: this.random,
-    } = parts);
+  constructor(
+    readonly setting: DrillSetting,
+    readonly cluster: DrillCluster,
+    readonly options: StageOptions,
+  ) {
+    this.random = seededRandom(setting.seed);
+    this.load = new Load(setting, cluster.endpoints, () => this.now);
   }
 
   get now(): number {
-    return this.parts.now();
+    return performance.now() - this.beganMs;
   }
 
-  get isOver(): boolean {
-    return this.now >= this.parts.durationMs;
+  msSince(fromMs: number): number {
+    return Math.round(this.now - fromMs);
   }
 
   get ids(): readonly number[] {
@@ -98,8 +77,20 @@ export class Stage {
   inject(what: string): void {
     const injection = { atMs: this.now, what };
     this.injections.push(injection);
-    this.parts.onInjection(injection);
+    this.options.watcher.injected(injection);
   }
+
+  /**
+   * Records whether something holds. Of several checks with one name, the first failure is kept, else the
+   * last result.
+   */
+  check(name: string, ok: boolean, detail: string): void {
+    const known = this.checks.find((check) => check.name === name);
+    if (known === undefined) this.checks.push({ name, ok, detail });
+    else if (known.ok) Object.assign(known, { ok, detail });
+  }
+
+  // Faults, and their ends
 
   /** Kills replicas (kill -9). */
   async kill(...ids: readonly number[]): Promise<void> {
@@ -107,11 +98,9 @@ export class Stage {
     await this.cluster.kill(...ids);
   }
 
-  /** Kills a replica and removes its data, as if its disk were lost. */
-  async wipe(id: number): Promise<void> {
-    this.inject(`kill -9 of replica ${id}, and its disk wiped`);
-    await this.cluster.kill(id);
-    this.cluster.wipe(id);
+  /** Starts replicas without waiting for them. Founding members are connected through their proxies. */
+  restart(...ids: readonly number[]): void {
+    for (const id of ids) this.cluster.start(id, this.network.dialOf(id));
   }
 
   /** Starts replicas again and waits until they answer requests. */
@@ -127,30 +116,58 @@ export class Stage {
     this.network.heal();
   }
 
-  /** Sends a request to a replica. @throws Error unless it succeeds */
-  async call(id: number, method: 'POST' | 'PUT', path: string, json?: object): Promise<void> {
-    const body = json === undefined ? '' : JSON.stringify(json);
-    const answer = await request(
-      this.cluster.address(id),
-      { method, path, headers: { 'content-type': 'application/json' }, body },
-      CALL_MS,
-    );
-    if (answer.status !== 200) throw new Error(`replica ${id}: HTTP ${answer.status} ${answer.body.trim()}`);
+  /** Makes a replica campaign, or changes its settings of chaos. @throws Error unless it agrees */
+  async chaos(id: number, action: 'campaign' | object): Promise<void> {
+    const call =
+      action === 'campaign'
+        ? { method: 'POST', path: '/v1/chaos/campaign' }
+        : { method: 'PUT', path: '/v1/chaos', body: JSON.stringify(action) };
+    const reply = await request(this.cluster.address(id), call, CALL_MS);
+    if (reply.status !== 200) throw new Error(`replica ${id}: ${errorOf(reply)}`);
   }
 
-  private named(ids: readonly number[]): string {
-    if (ids.length === 1) return `replica ${ids[0]}`;
-    return ids.length === this.ids.length ? 'all replicas' : `replicas ${ids.join(' and ')}`;
+  /** Repeats `round` with one more client, which is closed afterwards. */
+  async repeatWithClient(
+    name: string,
+    timeoutMs: number,
+    round: (kv: KvdClient, count: number) => Promise<void>,
+  ): Promise<void> {
+    const kv = await connect({
+      endpoints: this.cluster.endpoints,
+      name,
+      timeoutMs,
+      connectTimeoutMs: CONNECT_MS,
+    });
+    await this.repeat((count) => round(kv, count)).finally(() => kv.close());
   }
 
-  /**
-   * Records whether something holds. Of several checks with one name, the first failure is kept, else the
-   * last result.
-   */
-  check(name: string, ok: boolean, detail: string): void {
-    const at = this.checks.findIndex((check) => check.name === name);
-    if (at < 0) this.checks.push({ name, ok, detail });
-    else if (this.checks[at]?.ok === true) this.checks[at] = { name, ok, detail };
+  // Choices
+
+  pick(count: number, from: readonly number[] = this.ids): number[] {
+    return pick(this.random, from, count);
+  }
+
+  /** Picks any replica but these. */
+  pickOne(...but: readonly number[]): number {
+    return this.pick(1, this.others(...but))[0] ?? 1;
+  }
+
+  others(...than: readonly number[]): number[] {
+    return this.ids.filter((id) => !than.includes(id));
+  }
+
+  // Waiting. What waits for something throws an Error when that takes too long.
+
+  /** Repeats `round` until the drill's time is over, and at least once. `count` begins with 1. */
+  async repeat(round: (count: number) => Promise<void>): Promise<void> {
+    let count = 0;
+    do await round(++count);
+    while (this.now < this.setting.durationMs);
+  }
+
+  /** Waits until the drill's time is over. */
+  rest(): Promise<void> {
+    return sleep(Math.max(0, this.setting.durationMs - this.now));
   }
 
   /** Waits for a random time from `fromMs` to `toMs`. */
@@ -158,53 +175,40 @@ export class Stage {
     return sleep(fromMs + this.random() * (toMs - fromMs));
   }
 
-  pick(count: number, from: readonly number[] = this.ids): number[] {
-    return pick(this.random, from, count);
-  }
-
-  pickOne(from: readonly number[] = this.ids): number {
-    return this.pick(1, from)[0] ?? 1;
-  }
-
-  others(...than: readonly number[]): number[] {
-    return this.ids.filter((id) => !than.includes(id));
-  }
-
-  /** Waits for a leader and returns its id. @throws Error when there is none for long */
+  /** Waits for a leader that a majority agrees on, and returns its id. */
   async leader(): Promise<number> {
     let leader = 0;
-    const found = await this.cluster.waitFor(LEADER_MS, async () => {
-      leader = await this.cluster.leaderNow();
-      return leader !== 0;
-    });
-    if (!found) throw new Error(this.cluster.surprises[0] ?? `there was no leader for ${LEADER_MS} ms`);
+    await this.cluster.expect(
+      LEADER_MS,
+      async () => {
+        const states = await this.cluster.states();
+        const isAgreed = (id: number): boolean =>
+          states.filter((state) => state.leader === id).length * 2 > this.ids.length;
+        leader = states.find(({ id, role }) => role === 'leader' && isAgreed(id))?.id ?? 0;
+        return leader !== 0;
+      },
+      () => `there was no leader for ${LEADER_MS} ms`,
+    );
     return leader;
   }
 
-  /** Starts replicas without waiting for them. Founding members are connected through their proxies. */
-  restart(...ids: readonly number[]): void {
-    for (const id of ids) this.cluster.start(id, this.network.dialOf(id));
+  /** Waits until replicas answer requests. */
+  ready(...ids: readonly number[]): Promise<void> {
+    return this.until(`replicas ${ids.join(', ')} are ready`, () =>
+      this.cluster.areAll((state) => state.ready, ids),
+    );
   }
 
-  /** Waits until replicas answer requests. @throws Error when that takes too long */
-  async ready(...ids: readonly number[]): Promise<void> {
-    await this.until(`replicas ${ids.join(', ')} are ready`, async () => {
-      const states = await this.cluster.states(ids);
-      return states.length === ids.length && states.every((state) => state.ready);
-    });
+  untilState(id: number, what: string, isSo: (state: ReplicaState) => boolean): Promise<void> {
+    return this.until(`replica ${id} ${what}`, () => this.cluster.areAll(isSo, [id]));
   }
 
-  /** Waits until the state of a replica satisfies `isSo`. @throws Error when that takes too long */
-  async untilState(id: number, what: string, isSo: (state: ReplicaState) => boolean): Promise<void> {
-    await this.until(`replica ${id} ${what}`, async () => {
-      const state = await this.cluster.state(id);
-      return state !== null && isSo(state);
-    });
+  until(what: string, isSo: Test): Promise<void> {
+    return this.cluster.expect(READY_MS, isSo, () => `gave up waiting until ${what} (${READY_MS} ms)`);
   }
 
-  /** Polls `isSo` until it is true. @throws Error when that takes too long */
-  async until(what: string, isSo: () => Promise<boolean>): Promise<void> {
-    if (await this.cluster.waitFor(READY_MS, isSo)) return;
-    throw new Error(this.cluster.surprises[0] ?? `gave up waiting until ${what} (${READY_MS} ms)`);
+  private named(ids: readonly number[]): string {
+    if (ids.length === 1) return `replica ${ids[0]}`;
+    return ids.length === this.ids.length ? 'all replicas' : `replicas ${ids.join(' and ')}`;
   }
 }

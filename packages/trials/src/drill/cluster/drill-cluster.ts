@@ -1,134 +1,135 @@
 /**
- * Runs the kvd processes of a drill in a scratch directory: starts, kills, pauses, stops and wipes them, and
- * reads their state. Notices when one ends that nobody ended. They end with this process.
+ * Runs the kvd processes of a drill in a scratch directory: starts, kills, pauses and stops them, and reads their
+ * state. Notices when one ends that nobody ended. They end with this process.
  */
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, cpSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs';
+import { closeSync, cpSync, mkdirSync, openSync, readFileSync } from 'node:fs';
+import { createServer } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { freePorts } from './free-ports.js';
-import { askState, type ReplicaState } from './replica-state.js';
+import { request } from './http.js';
 
 const KVD = fileURLToPath(new URL('../../../../../bin/kvd', import.meta.url));
 const HOST = '127.0.0.1';
 const POLL_MS = 25;
-const FOUND_MS = 60_000;
+const ASK_MS = 1_000;
 /** kvd ends within 5 s of SIGTERM. This leaves time for a busy machine. */
 const STOP_MS = 10_000;
-/** Time for a removed replica to end. */
-const END_MS = 30_000;
 const LOG_TAIL_LINES = 2;
 
-/** How a process ended. */
-export interface Ended {
-  readonly code: number | null;
-  readonly signal: NodeJS.Signals | null;
+/** From GET /v1/status. */
+export interface ReplicaState {
+  readonly id: number;
+  readonly role: string;
+  /** Missing before the cluster is founded. */
+  readonly clusterId?: string | null;
+  readonly leader: number | null;
+  /** The ballot that it has promised last, as in `3.1`. */
+  readonly ballot: string;
+  readonly chosenThrough: number;
+  readonly appliedThrough: number;
+  readonly stateHash: string;
+  readonly incarnation: string;
+  readonly ready: boolean;
+  /** The roles that chaos keeps down. */
+  readonly down?: readonly string[];
 }
 
-export interface ClusterOptions {
-  readonly dir: string;
-  /** The port of replica 1. The others follow. */
-  readonly port: number;
-  readonly replicas: number;
-  /** More environment for the process of a replica. */
-  readonly environment?: ((id: number) => NodeJS.ProcessEnv) | undefined;
-}
+export type Test = () => boolean | Promise<boolean>;
 
 export class DrillCluster {
   /** The replicas that are not removed. */
   ids: readonly number[];
-  /**
-   * HOST:PORT of each replica. A replacement takes the place of the replica that it replaces, in this very
-   * array.
-   */
+  /** HOST:PORT of each replica. A replacement takes the place of the replica that it replaces, in this very array. */
   readonly endpoints: string[];
   /** Describes for people the processes that ended by themselves. */
   readonly surprises: string[] = [];
-  private readonly founders: readonly number[];
-  private readonly addresses = new Map<number, string>();
+  /** The data directories that are not in `dir`. Set them before the first start. */
+  readonly homes = new Map<number, string>();
+  /** More environment for the process of a replica. */
+  environment?: (id: number) => NodeJS.ProcessEnv;
+  /** HOST:PORT of replica N is at index N - 1. */
+  private readonly addresses: string[];
+  private readonly peers: string;
   private readonly children = new Map<number, ChildProcess>();
-  private readonly homes = new Map<number, string>();
   private readonly asked = new Set<ChildProcess>();
   private readonly paused = new Set<number>();
 
-  constructor(private readonly options: ClusterOptions) {
-    this.founders = Array.from({ length: options.replicas }, (_, index) => index + 1);
-    for (const id of this.founders) this.addresses.set(id, `${HOST}:${options.port + id - 1}`);
-    this.ids = this.founders;
-    this.endpoints = this.ids.map((id) => this.address(id));
-    mkdirSync(options.dir, { recursive: true, mode: 0o700 });
+  /** `port` is that of replica 1. Those of the other founders follow. */
+  constructor(
+    readonly dir: string,
+    port: number,
+    private readonly founders: number,
+  ) {
+    this.ids = Array.from({ length: founders }, (_, index) => index + 1);
+    this.addresses = this.ids.map((id) => `${HOST}:${port + id - 1}`);
+    this.endpoints = [...this.addresses];
+    this.peers = this.ids.map((id) => `${id}=${this.address(id)}`).join(',');
+    mkdirSync(dir, { recursive: true });
     process.prependOnceListener('exit', this.killAll);
   }
 
   address(id: number): string {
-    const address = this.addresses.get(id);
+    const address = this.addresses[id - 1];
     if (address === undefined) throw new Error(`there never was a replica ${id}`);
     return address;
   }
 
   /** Starts one more replica, which joins the others. Returns its id without waiting for it. */
   async join(): Promise<number> {
-    const id = Math.max(...this.addresses.keys()) + 1;
-    this.addresses.set(id, `${HOST}:${await freePorts(1)}`);
+    const id = this.addresses.push(`${HOST}:${await freePorts(1)}`);
     this.start(id);
     this.ids = [...this.ids, id];
     return id;
   }
 
   /** Expects a replica to be removed and to end. `successor` takes its place in the endpoints. */
-  release(id: number, successor: number | null): void {
-    const child = this.children.get(id);
-    if (child !== undefined) this.asked.add(child);
+  release(id: number, successor?: number): void {
+    this.asked.add(this.child(id));
     this.ids = this.ids.filter((other) => other !== id);
     const at = this.endpoints.indexOf(this.address(id));
-    if (at >= 0 && successor !== null) this.endpoints[at] = this.address(successor);
-  }
-
-  /** Waits until a replica has ended, and returns how. Null when it still runs after a long time. */
-  async ended(id: number): Promise<Ended | null> {
-    const child = this.children.get(id);
-    if (child === undefined) throw new Error(`replica ${id} was never started`);
-    const hasEnded = await this.waitFor(END_MS, () => Promise.resolve(!this.isRunning(id)));
-    return hasEnded ? { code: child.exitCode, signal: child.signalCode } : null;
+    if (at >= 0 && successor !== undefined) this.endpoints[at] = this.address(successor);
   }
 
   dataDir(id: number): string {
-    return this.homes.get(id) ?? path.join(this.options.dir, `replica-${id}`);
-  }
-
-  /** Moves the data of a replica to another place. Call it before the first start. */
-  move(id: number, dataDir: string): void {
-    this.homes.set(id, dataDir);
+    return this.homes.get(id) ?? path.join(this.dir, `replica-${id}`);
   }
 
   /** Copies the data directories of another cluster with the same size and ports. */
   adopt(templateDir: string): void {
-    for (const id of this.ids) {
-      // The reserve file only holds room. A replica makes it again.
-      const filter = (file: string): boolean => path.basename(file) !== 'reserve';
+    // The reserve file only holds room. A replica makes it again.
+    const filter = (file: string): boolean => path.basename(file) !== 'reserve';
+    for (const id of this.ids)
       cpSync(path.join(templateDir, `replica-${id}`), this.dataDir(id), { recursive: true, filter });
-    }
   }
 
   /** Starts a replica without waiting for it. `dial` is the value of --dial, if any. */
   start(id: number, dial = ''): void {
     if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
-    const log = openSync(this.logFile(id), 'a');
-    const args = ['--id', String(id), ...this.wayIn(id), '--data', this.dataDir(id)];
+    const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
+    const wayIn =
+      id <= this.founders
+        ? ['--peers', this.peers]
+        : ['--join', others.join(','), '--listen', this.address(id)];
+    const args = [KVD, '--id', String(id), ...wayIn, '--data', this.dataDir(id)];
     if (dial !== '') args.push('--dial', dial);
-    const child = spawn(process.execPath, [KVD, ...args], {
-      env: { ...environment(), ...this.options.environment?.(id) },
-      stdio: ['ignore', log, log],
-    });
+    // KVD_ variables are meant for other replicas. The level is set because the log is examined.
+    const inherited = Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_')),
+    );
+    const env = { ...MEMORY_SETTINGS, ...inherited, KVD_LOG_LEVEL: 'info', ...this.environment?.(id) };
+    const log = openSync(this.logFile(id), 'a');
+    const child = spawn(process.execPath, args, { env, stdio: ['ignore', log, log] });
     closeSync(log);
     this.children.set(id, child);
     this.paused.delete(id);
     child.on('error', (error) => this.surprises.push(`replica ${id} could not be started: ${error.message}`));
-    child.on('exit', (code, signal) => {
-      if (!this.asked.has(child)) this.surprises.push(this.describeEnd(id, { code, signal }));
+    child.on('exit', () => {
+      if (!this.asked.has(child))
+        this.surprises.push(`replica ${id} ended by itself (${this.ending(id)}): ${this.tail(id)}`);
     });
   }
 
@@ -137,56 +138,50 @@ export class DrillCluster {
     return child?.pid !== undefined && child.exitCode === null && child.signalCode === null;
   }
 
+  /** How the process of a replica ended, as in `SIGKILL` or `exit 0`. */
+  ending(id: number): string {
+    const { signalCode, exitCode } = this.child(id);
+    return this.isRunning(id) ? 'still runs' : (signalCode ?? `exit ${exitCode}`);
+  }
+
   get running(): number[] {
     return this.ids.filter((id) => this.isRunning(id));
   }
 
   /** Kills replicas (kill -9). */
-  kill(...ids: readonly number[]): Promise<Ended[]> {
-    return Promise.all(ids.map((id) => this.end(id, 'SIGKILL')));
+  async kill(...ids: readonly number[]): Promise<void> {
+    await Promise.all(ids.map((id) => this.end(id, 'SIGKILL')));
   }
 
   /** Stops a replica with SIGTERM. Kills it when it has not ended within 10 s. */
-  async stop(id: number): Promise<Ended> {
-    const deadline = setTimeout(() => this.children.get(id)?.kill('SIGKILL'), STOP_MS);
-    const ended = await this.end(id, 'SIGTERM');
+  async stop(id: number): Promise<void> {
+    const deadline = setTimeout(() => this.child(id).kill('SIGKILL'), STOP_MS);
+    await this.end(id, 'SIGTERM');
     clearTimeout(deadline);
-    return ended;
   }
 
   /** Freezes a replica (SIGSTOP). */
   pause(id: number): void {
     this.paused.add(id);
-    this.children.get(id)?.kill('SIGSTOP');
+    this.child(id).kill('SIGSTOP');
   }
 
   resume(id: number): void {
-    this.paused.delete(id);
-    this.children.get(id)?.kill('SIGCONT');
+    if (this.paused.delete(id)) this.child(id).kill('SIGCONT');
   }
 
-  /** Removes the data of a replica that does not run. */
-  wipe(id: number): void {
-    rmSync(this.dataDir(id), { recursive: true, force: true });
-  }
-
-  /** Returns the state of a replica, or null when it does not answer. */
-  state(id: number): Promise<ReplicaState | null> {
-    return this.isRunning(id) && !this.paused.has(id) ? askState(this.address(id)) : Promise.resolve(null);
-  }
-
-  /** Returns the states of the replicas that answer. */
+  /** Returns the states of the replicas that answer within a second. */
   async states(ids: readonly number[] = this.ids): Promise<ReplicaState[]> {
-    const all = await Promise.all(ids.map((id) => this.state(id)));
-    return all.filter((state) => state !== null);
+    const awake = ids.filter((id) => this.isRunning(id) && !this.paused.has(id));
+    const replies = await Promise.all(
+      awake.map((id) => request(this.address(id), { path: '/v1/status' }, ASK_MS)),
+    );
+    return replies.filter(({ status }) => status === 200).map(({ body }) => JSON.parse(body) as ReplicaState);
   }
 
-  /** Returns the leader that a majority agrees on, or 0. */
-  async leaderNow(): Promise<number> {
-    const states = await this.states();
-    const leading = states.filter((state) => state.role === 'leader').map((state) => state.id);
-    const agreed = (id: number): number => states.filter((state) => state.leader === id).length;
-    return leading.find((id) => agreed(id) * 2 > this.ids.length) ?? 0;
+  /** Do all these replicas answer, and are they so? */
+  async areAll(isSo: (state: ReplicaState) => boolean, ids: readonly number[] = this.ids): Promise<boolean> {
+    return (await this.states(ids)).filter(isSo).length === ids.length;
   }
 
   /** Returns everything that a replica has written to stdout and stderr since its first start. */
@@ -194,20 +189,13 @@ export class DrillCluster {
     return readFileSync(this.logFile(id), 'utf8');
   }
 
-  /** Founds the cluster under the addresses of its members, and stops them. */
-  async found(): Promise<void> {
-    for (const id of this.ids) this.start(id);
-    const founded = await this.waitFor(FOUND_MS, async () => {
-      const states = await this.states();
-      return states.length === this.ids.length && states.every((state) => state.clusterId && state.ready);
-    });
-    if (!founded)
-      throw new Error(this.surprises[0] ?? `no cluster was founded within ${FOUND_MS} ms\n${this.tails()}`);
-    await Promise.all(this.ids.map((id) => this.stop(id)));
+  /** The last lines that each replica has written, for a message. */
+  tails(): string {
+    return this.ids.map((id) => `replica ${id}: ${this.tail(id)}`).join('\n');
   }
 
   /** Polls `isSo`. Returns false when it takes too long, or when a process ends that should not. */
-  async waitFor(timeoutMs: number, isSo: () => Promise<boolean>): Promise<boolean> {
+  async waitFor(timeoutMs: number, isSo: Test): Promise<boolean> {
     const deadlineMs = performance.now() + timeoutMs;
     while (!(await isSo())) {
       if (performance.now() > deadlineMs || this.surprises.length > 0) return false;
@@ -216,34 +204,28 @@ export class DrillCluster {
     return true;
   }
 
+  /** As waitFor(). @throws Error instead of returning false */
+  async expect(timeoutMs: number, isSo: Test, complaint: () => string): Promise<void> {
+    if (!(await this.waitFor(timeoutMs, isSo))) throw new Error(this.surprises[0] ?? complaint());
+  }
+
   async close(): Promise<void> {
     await this.kill(...this.children.keys());
     process.removeListener('exit', this.killAll);
   }
 
-  /** The last lines that each replica has written, for a message. */
-  tails(): string {
-    return this.ids.map((id) => `replica ${id}: ${this.tail(id)}`).join('\n');
-  }
-
-  /** The flags that tell a replica about the others. */
-  private wayIn(id: number): string[] {
-    if (this.founders.includes(id))
-      return ['--peers', this.founders.map((peer) => `${peer}=${this.address(peer)}`).join(',')];
-    const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
-    return ['--join', others.join(','), '--listen', this.address(id)];
-  }
-
-  private async end(id: number, signal: NodeJS.Signals): Promise<Ended> {
+  private child(id: number): ChildProcess {
     const child = this.children.get(id);
     if (child === undefined) throw new Error(`replica ${id} was never started`);
+    return child;
+  }
+
+  private async end(id: number, signal: NodeJS.Signals): Promise<void> {
+    const child = this.child(id);
     this.asked.add(child);
-    if (this.isRunning(id)) {
-      const exit = once(child, 'exit');
-      child.kill(signal);
-      await exit;
-    }
-    return { code: child.exitCode, signal: child.signalCode };
+    if (!this.isRunning(id)) return;
+    child.kill(signal);
+    await once(child, 'exit');
   }
 
   private readonly killAll = (): void => {
@@ -251,11 +233,7 @@ export class DrillCluster {
   };
 
   private logFile(id: number): string {
-    return path.join(this.options.dir, `replica-${id}.log`);
-  }
-
-  private describeEnd(id: number, { code, signal }: Ended): string {
-    return `replica ${id} ended by itself (${signal ?? `exit ${code}`}): ${this.tail(id)}`;
+    return path.join(this.dir, `replica-${id}.log`);
   }
 
   private tail(id: number): string {
@@ -267,11 +245,24 @@ export class DrillCluster {
   }
 }
 
-/**
- * Removes KVD_ variables, which are meant for other replicas, and sets the log level, because the log is
- * examined.
- */
-function environment(): NodeJS.ProcessEnv {
-  const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_'));
-  return { ...MEMORY_SETTINGS, ...Object.fromEntries(inherited), KVD_LOG_LEVEL: 'info' };
+/** Below the ports that systems assign, so that no program takes the port of a replica that is down. */
+const PORT_MIN = 20_000;
+const PORT_SPAN = 10_000;
+const ATTEMPTS = 100;
+
+/** Returns the first of `count` consecutive free ports. @throws Error when there are none */
+export async function freePorts(count: number): Promise<number> {
+  for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+    const first = PORT_MIN + Math.floor(Math.random() * (PORT_SPAN - count));
+    const free = await Promise.all(Array.from({ length: count }, (_, index) => isFree(first + index)));
+    if (free.every(Boolean)) return first;
+  }
+  throw new Error(`there are no ${count} consecutive free ports from ${PORT_MIN} to ${PORT_MIN + PORT_SPAN}`);
+}
+
+function isFree(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer().once('error', () => resolve(false));
+    server.listen(port, HOST, () => server.close(() => resolve(true)));
+  });
 }

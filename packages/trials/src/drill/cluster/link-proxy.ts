@@ -7,11 +7,10 @@
  * are affected, unless the proxy was opened for all. It never changes, loses or reorders a byte of a
  * connection that it does not end.
  */
-import { connect, createServer, type Server, type Socket } from 'node:net';
-import type { AddressInfo } from 'node:net';
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 
 const HOST = '127.0.0.1';
-const PEER_PATH = Buffer.from('GET /peer');
 /** Bytes of one side that may wait here before the proxy stops reading from it. */
 const HELD_BYTES_MAX = 4 * 1024 * 1024;
 /** The limit for a narrow line, which would otherwise take in data like a wide one. */
@@ -27,13 +26,20 @@ export type Condition =
   /** Each connection carries this many bytes a second. */
   | { readonly type: 'narrow'; readonly bytesPerS: number };
 
-const OPEN: Condition = { type: 'open' };
+export const OPEN: Condition = { type: 'open' };
+
+/** What a proxy counts of its work. */
+export const EFFECTS = {
+  held: 'pieces held back',
+  late: 'pieces made late',
+  reset: 'connections ended',
+} as const;
+export type Effect = keyof typeof EFFECTS;
 
 export class LinkProxy {
   condition: Condition = OPEN;
-  /** What the proxy did: the pieces that it held back and delayed, and the connections that it ended. */
   readonly effects = { held: 0, late: 0, reset: 0 };
-  private readonly pairs = new Set<Pair>();
+  readonly pairs = new Set<Pair>();
 
   private constructor(
     private readonly server: Server,
@@ -42,7 +48,7 @@ export class LinkProxy {
     readonly random: () => number,
     readonly isForAll: boolean,
   ) {
-    server.on('connection', (socket) => this.accept(socket));
+    server.on('connection', (socket) => this.pairs.add(new Pair(this, socket)));
   }
 
   /** Listens on a free port of the loopback. `whom` says whose connections are affected. */
@@ -51,10 +57,8 @@ export class LinkProxy {
     random: () => number,
     whom: 'peers' | 'all' = 'peers',
   ): Promise<LinkProxy> {
-    const server = createServer({ allowHalfOpen: true, noDelay: true });
-    await new Promise<void>((resolve, reject) => {
-      server.once('error', reject).listen(0, HOST, resolve);
-    });
+    const server = createServer({ allowHalfOpen: true, noDelay: true }).listen(0, HOST);
+    await once(server, 'listening');
     return new LinkProxy(server, targetPort, random, whom === 'all');
   }
 
@@ -64,7 +68,7 @@ export class LinkProxy {
 
   set(condition: Condition): void {
     this.condition = condition;
-    for (const pair of this.pairs) pair.proceed();
+    for (const { pumps } of this.pairs) for (const pump of pumps) pump.proceed();
   }
 
   /** Ends all present connections. Both ends notice at once. */
@@ -80,12 +84,6 @@ export class LinkProxy {
     for (const pair of this.pairs) pair.destroy();
     this.server.close();
   }
-
-  private accept(near: Socket): void {
-    const far = connect({ host: HOST, port: this.targetPort, allowHalfOpen: true, noDelay: true });
-    const pair = new Pair(this, near, far, () => this.pairs.delete(pair));
-    this.pairs.add(pair);
-  }
 }
 
 /** An incoming connection and the one that carries it on. */
@@ -94,40 +92,28 @@ class Pair {
    * True when the condition applies to this connection. Known with its first bytes, before anything comes back.
    */
   isSubject: boolean;
-  private readonly there: Pump;
-  private readonly back: Pump;
+  /** One for each direction. */
+  readonly pumps: readonly Pump[];
 
   constructor(
     readonly proxy: LinkProxy,
-    private readonly near: Socket,
-    private readonly far: Socket,
-    private readonly onEnd: () => void,
+    near: Socket,
   ) {
+    const far = connect({ host: HOST, port: proxy.targetPort, allowHalfOpen: true, noDelay: true });
     this.isSubject = proxy.isForAll;
-    this.there = new Pump(this, near, far);
-    this.back = new Pump(this, far, near);
     near.once('data', (first: Buffer) => {
-      this.isSubject ||= first.subarray(0, PEER_PATH.length).equals(PEER_PATH);
+      this.isSubject ||= first.indexOf('GET /peer') === 0;
     });
-    this.there.start();
-    this.back.start();
+    this.pumps = [new Pump(this, near, far), new Pump(this, far, near)];
   }
 
   get condition(): Condition {
     return this.isSubject ? this.proxy.condition : OPEN;
   }
 
-  proceed(): void {
-    this.there.proceed();
-    this.back.proceed();
-  }
-
   destroy(): void {
-    this.there.stop();
-    this.back.stop();
-    this.near.destroy();
-    this.far.destroy();
-    this.onEnd();
+    for (const pump of this.pumps) pump.destroy();
+    this.proxy.pairs.delete(this);
   }
 }
 
@@ -139,26 +125,23 @@ class Pump {
   private readonly waiting: { readonly piece: Piece; readonly dueMs: number }[] = [];
   private waitingBytes = 0;
   private lastDueMs = 0;
-  private timer: NodeJS.Timeout | null = null;
+  private timer: NodeJS.Timeout | undefined;
 
   constructor(
     private readonly pair: Pair,
     private readonly from: Socket,
     private readonly to: Socket,
-  ) {}
-
-  start(): void {
-    this.from.on('data', (bytes: Buffer) => this.take(bytes));
-    this.from.on('end', () => this.take('end'));
-    this.from.on('error', () => this.take('broken'));
-    this.from.on('close', () => this.take('broken'));
-    this.to.on('drain', () => this.resume());
+  ) {
+    from.on('data', (bytes: Buffer) => this.take(bytes));
+    from.on('end', () => this.take('end'));
+    from.on('error', () => this.take('broken'));
+    from.on('close', () => this.take('broken'));
+    to.on('drain', () => this.resume());
   }
 
   /** Passes on what is due under the present condition. */
   proceed(): void {
-    if (this.timer !== null) clearTimeout(this.timer);
-    this.timer = null;
+    clearTimeout(this.timer);
     const { condition } = this.pair;
     if (condition.type === 'held') return;
     const now = performance.now();
@@ -174,9 +157,10 @@ class Pump {
     this.resume();
   }
 
-  stop(): void {
-    if (this.timer !== null) clearTimeout(this.timer);
+  destroy(): void {
+    clearTimeout(this.timer);
     this.waiting.length = 0;
+    this.from.destroy();
   }
 
   private take(piece: Piece): void {
@@ -215,6 +199,6 @@ class Pump {
   }
 
   private resume(): void {
-    if (this.from.isPaused() && !this.isFull) this.from.resume();
+    if (!this.isFull) this.from.resume();
   }
 }

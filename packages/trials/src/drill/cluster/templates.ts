@@ -1,46 +1,42 @@
 /** Founds an empty cluster on disk once. Every drill starts from a copy, and saves the founding. */
 import path from 'node:path';
 import { NotBegun } from '../../index.js';
-import { DrillCluster } from './drill-cluster.js';
-import { freePorts } from './free-ports.js';
+import { messageOf } from '../../words.js';
+import { DrillCluster, freePorts } from './drill-cluster.js';
 
-export interface Template {
-  readonly dir: string;
-  readonly port: number;
-  readonly replicas: number;
-}
+const FOUND_MS = 60_000;
 
 /** Makes templates on demand under `dir`, one for each number of replicas. */
 export class Templates {
-  private readonly made = new Map<number, Promise<Template>>();
+  /** The first port of each template. */
+  private readonly ports = new Map<number, number>();
 
   constructor(private readonly dir: string) {}
 
-  /**
-   * Returns the template for a number of replicas. @throws NotBegun when the cluster cannot be
-   * founded
-   */
-  of(replicas: number): Promise<Template> {
-    const template = this.made.get(replicas) ?? this.make(replicas);
-    this.made.set(replicas, template);
-    return template;
+  /** @throws NotBegun when the cluster cannot be founded */
+  async of(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
+    const dir = path.join(this.dir, `founded-${replicas}`);
+    const port = this.ports.get(replicas) ?? (await freePorts(replicas));
+    if (!this.ports.has(replicas)) await found(new DrillCluster(dir, port, replicas));
+    this.ports.set(replicas, port);
+    return { dir, port };
   }
+}
 
-  private async make(replicas: number): Promise<Template> {
-    const template = {
-      dir: path.join(this.dir, `founded-${replicas}`),
-      port: await freePorts(replicas),
-      replicas,
-    };
-    const cluster = new DrillCluster(template);
-    try {
-      await cluster.found();
-    } catch (error) {
-      const why = error instanceof Error ? error.message : String(error);
-      throw new NotBegun(`no cluster of ${replicas} could be founded: ${why}`);
-    } finally {
-      await cluster.close();
-    }
-    return template;
+/** Founds the cluster under the addresses of its members, and stops them. */
+async function found(cluster: DrillCluster): Promise<void> {
+  const { ids } = cluster;
+  try {
+    for (const id of ids) cluster.start(id);
+    await cluster.expect(
+      FOUND_MS,
+      () => cluster.areAll(({ clusterId, ready }) => Boolean(clusterId) && ready),
+      () => `no cluster was founded within ${FOUND_MS} ms\n${cluster.tails()}`,
+    );
+    await Promise.all(ids.map((id) => cluster.stop(id)));
+  } catch (error) {
+    throw new NotBegun(`no cluster of ${ids.length} could be founded: ${messageOf(error)}`);
+  } finally {
+    await cluster.close();
   }
 }

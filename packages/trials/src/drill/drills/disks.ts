@@ -1,21 +1,20 @@
-/** Drills on disks: one that is wiped, one with flipped bits, and one that is full. */
-import { execFileSync } from 'node:child_process';
+/** Drills on disks: some that are wiped, one with flipped bits, and one that is full. */
+import { spawnSync } from 'node:child_process';
 import {
+  appendFileSync,
   mkdirSync,
-  openSync,
-  closeSync,
-  readFileSync,
   readdirSync,
+  readFileSync,
   rmSync,
   statSync,
-  writeSync,
+  writeFileSync,
 } from 'node:fs';
 import path from 'node:path';
-import { type Drill, FIVE_REPLICAS, NotHere } from '../drill.js';
+import { type DrillRow, NotHere, rounds } from '../drill.js';
 import { staleScan } from '../load/drill-client.js';
 import { SHARED_PREFIX } from '../load/workload.js';
 import type { Stage } from '../stage.js';
-import { changeMembers, votesAgain, waitsForReadmit } from '../tools/change-members.js';
+import { changeMembers, DONE_MS, ofMembers } from './members.js';
 
 const FLIPS = 3;
 const LEAST_BYTES = 1_024;
@@ -23,118 +22,133 @@ const SMALL_DISK_MB = 64;
 const CHUNK = Buffer.alloc(64 * 1024);
 const IN_FLIGHT_MS = 300;
 
-export const wipeDisk: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'wipe-disk',
-  about:
-    'kill -9 of a replica, and its data removed, with --readmit manual: until it is readmitted it serves reads and does not vote, even when its vote would make a majority',
-  goesOn: false,
-  environment: () => ({ KVD_READMIT: 'manual' }),
-  async inflict(stage) {
-    const victim = stage.pickOne();
-    const before = await incarnationOf(stage, victim);
-    await stage.pause(300, 600);
-    await stage.wipe(victim);
-    await stage.leader();
-    stage.restart(victim);
-    await becomesLearner(stage, victim, before);
-    await lacksItsVote(stage, victim);
-    await waitsForReadmit(stage, victim);
-    stage.inject(`replica ${victim} is admitted again`);
-    await changeMembers(stage, { type: 'readmit', replicaId: victim });
-    await votesAgain(stage, victim, before);
-    while (!stage.isOver) await stage.pause(200);
+export const DISKS: readonly DrillRow[] = [
+  {
+    name: 'wipe-disk',
+    about:
+      'kill -9 of a replica, and its data removed, with --readmit manual: until it is readmitted it serves reads and does not vote, even when its vote would make a majority',
+    mayStall: true,
+    prepare({ cluster }) {
+      cluster.environment = () => ({ KVD_READMIT: 'manual' });
+    },
+    async inflict(stage) {
+      const victim = stage.pickOne();
+      await stage.pause(300, 600);
+      const before = await wipe(stage, victim);
+      await stage.leader();
+      stage.restart(victim);
+      await becomesLearner(stage, victim, before);
+      await lacksItsVote(stage, victim);
+      await waitsForReadmit(stage, victim);
+      stage.inject(`replica ${victim} is admitted again`);
+      await changeMembers(stage, { type: 'readmit', replicaId: victim });
+      await votesAgain(stage, victim, before);
+      await stage.rest();
+    },
   },
-};
-
-export const flipBits: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'flip-bits',
-  about:
-    'kill -9 of a replica, and bits flipped in its state, then in its log: it notices both, rebuilds its state, and is readmitted after the loss of its log',
-  async inflict(stage) {
-    const victim = stage.pickOne();
-    const before = await incarnationOf(stage, victim);
-    await stage.pause(300, 600);
-    const inState = await acknowledged(stage, victim, 'state');
-    stage.inject(`kill -9 of replica ${victim}, ${FLIPS} bits flipped in its state`);
-    await stage.cluster.kill(victim);
-    flip(stage, inState);
-    stage.restart(victim);
-    await stage.ready(victim);
-    await stage.pause(200, 400);
-    const said = stage.cluster.log(victim).length;
-    const inLog = await acknowledged(stage, victim, 'log');
-    stage.inject(`kill -9 of replica ${victim}, ${FLIPS} bits flipped in its log`);
-    await stage.cluster.kill(victim);
-    flip(stage, inLog);
-    stage.restart(victim);
-    await votesAgain(stage, victim, before);
-    const noticed = stage.cluster.log(victim).slice(said).includes('directory-set-aside');
-    stage.check(
-      'the damage was noticed',
-      noticed,
-      noticed ? 'the damaged directory was set aside' : 'the log does not mention it',
-    );
-    while (!stage.isOver) await stage.pause(200);
+  {
+    name: 'lose-disks',
+    about:
+      'kill -9 of a replica, and its data removed, then the same with another one and with the leader: each is readmitted by itself',
+    inflict: rounds(async (stage) => {
+      const loseDisk = async (id: number): Promise<void> => {
+        const before = await wipe(stage, id);
+        await stage.pause(50, 300);
+        stage.restart(id);
+        await votesAgain(stage, id, before);
+      };
+      for (const victim of stage.pick(2, stage.others(await stage.leader()))) await loseDisk(victim);
+      await loseDisk(await stage.leader());
+    }),
   },
-};
-
-export const diskFull: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'disk-full',
-  about: `the disk of one replica (a ${SMALL_DISK_MB} MiB tmpfs) is filled and cleared again: it says so, does not vote meanwhile, and recovers by itself`,
-  whyNot() {
-    if (process.platform !== 'linux') return 'a small disk can only be made on Linux here';
-    if (process.getuid?.() !== 0) return 'mounting a small tmpfs takes root';
-    return null;
+  {
+    name: 'flip-bits',
+    about:
+      'kill -9 of a replica, and bits flipped in its state, then in its log: it notices both, rebuilds its state, and is readmitted after the loss of its log',
+    async inflict(stage) {
+      const victim = stage.pickOne();
+      const before = await incarnationOf(stage, victim);
+      await stage.pause(300, 600);
+      await flipBits(stage, victim, 'state');
+      await stage.ready(victim);
+      await stage.pause(200, 400);
+      const said = stage.cluster.log(victim).length;
+      await flipBits(stage, victim, 'log');
+      await votesAgain(stage, victim, before);
+      const noticed = stage.cluster.log(victim).includes('directory-set-aside', said);
+      stage.check(
+        'the damage was noticed',
+        noticed,
+        noticed ? 'the damaged directory was set aside' : 'the log does not mention it',
+      );
+      await stage.rest();
+    },
   },
-  prepare(stage) {
-    const victim = stage.pickOne();
-    const disk = diskOf(stage);
-    mkdirSync(disk);
-    try {
-      execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${SMALL_DISK_MB}m`, 'tmpfs', disk], {
-        stdio: 'pipe',
-      });
-    } catch {
-      throw new NotHere('a small tmpfs cannot be mounted here');
-    }
-    process.prependOnceListener('exit', () => unmount(disk));
-    stage.cluster.move(victim, path.join(disk, `replica-${victim}`));
-  },
-  async inflict(stage) {
-    const victim = stage.ids.find((id) => stage.cluster.dataDir(id).startsWith(diskOf(stage))) ?? 1;
-    const filler = path.join(diskOf(stage), 'filler');
-    do {
+  {
+    name: 'disk-full',
+    about: `the disk of one replica (a ${SMALL_DISK_MB} MiB tmpfs) is filled and cleared again: it says so, does not vote meanwhile, and recovers by itself`,
+    whyNot() {
+      if (process.platform !== 'linux') return 'a small disk can only be made on Linux here';
+      return process.getuid?.() === 0 ? null : 'mounting a small tmpfs takes root';
+    },
+    prepare(stage) {
+      const victim = stage.pickOne();
+      const disk = diskOf(stage);
+      mkdirSync(disk);
+      if (spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${SMALL_DISK_MB}m`, 'tmpfs', disk]).status !== 0)
+        throw new NotHere('a small tmpfs cannot be mounted here');
+      process.prependOnceListener('exit', () => unmount(stage));
+      stage.cluster.homes.set(victim, path.join(disk, `replica-${victim}`));
+    },
+    inflict: rounds(async (stage) => {
+      const [victim = 1] = stage.cluster.homes.keys();
+      const filler = path.join(diskOf(stage), 'filler');
       stage.inject(`the disk of replica ${victim} fills up`);
-      await fillUntilNoticed(stage, victim, filler);
+      // Again and again: the replica first gives up its reserve, and may free more.
+      await stage.untilState(victim, 'says that its log has no room', ({ role }) => {
+        fill(filler);
+        return role === 'stopped';
+      });
+      stage.check('it says that its disk is full', true, `replica ${victim} votes on nothing`);
       await stage.pause(400, 1_000);
       stage.inject(`the disk of replica ${victim} has room again`);
       rmSync(filler);
       await stage.untilState(victim, 'votes again', ({ role, ready }) => ready && role !== 'stopped');
       stage.check('it came back by itself', true, `replica ${victim} votes again`);
       await stage.pause(100, 300);
-    } while (!stage.isOver);
+    }),
+    cleanUp: unmount,
   },
-  cleanUp(stage) {
-    unmount(diskOf(stage));
-  },
-};
+];
 
-async function incarnationOf(stage: Stage, id: number): Promise<string> {
-  return (await stage.cluster.state(id))?.incarnation ?? '';
+async function incarnationOf({ cluster }: Stage, id: number): Promise<string> {
+  return (await cluster.states([id]))[0]?.incarnation ?? '';
+}
+
+/** Kills a replica and removes its data, as if its disk were lost. Returns the incarnation that it had. */
+async function wipe(stage: Stage, id: number): Promise<string> {
+  const before = await incarnationOf(stage, id);
+  stage.inject(`kill -9 of replica ${id}, and its disk wiped`);
+  await stage.cluster.kill(id);
+  rmSync(stage.cluster.dataDir(id), { recursive: true, force: true });
+  return before;
 }
 
 async function becomesLearner(stage: Stage, id: number, before: string): Promise<void> {
   await stage.untilState(id, 'is a learner', (state) => state.role === 'learner');
-  const incarnation = await incarnationOf(stage, id);
-  const what = `replica ${id} is a learner and another incarnation`;
-  stage.check('it knows that its disk is lost', incarnation !== before, what);
+  const isAnother = (await incarnationOf(stage, id)) !== before;
+  stage.check(
+    'it knows that its disk is lost',
+    isAnother,
+    `replica ${id} is a learner and another incarnation`,
+  );
   const goal = Math.max(0, ...(await stage.cluster.states()).map((state) => state.chosenThrough));
   await stage.untilState(id, `has learned ${goal} slots`, (state) => state.appliedThrough >= goal);
-  const read = await staleScan(stage.cluster.address(id), SHARED_PREFIX);
-  stage.check('it serves reads', read.outcome === 'ok', `stale read: ${read.outcome}`);
+  const outcome = await staleScan(stage.cluster.address(id), SHARED_PREFIX).then(
+    () => 'ok',
+    () => 'fail',
+  );
+  stage.check('it serves reads', outcome === 'ok', `stale read: ${outcome}`);
 }
 
 /** Kills so many voters that the learner's vote would make a majority. Nothing may be acknowledged then. */
@@ -144,92 +158,97 @@ async function lacksItsVote(stage: Stage, learner: number): Promise<void> {
   await stage.cluster.kill(...victims);
   // Answers from before the kill may still arrive.
   await stage.pause(IN_FLIGHT_MS);
-  const before = stage.load.successes.length;
+  const before = stage.load.counts.ok;
   await stage.pause(1_500);
-  const acknowledged = stage.load.successes.length - before;
-  const detail = `${acknowledged} operations succeeded without a majority of voters`;
-  stage.check('the wiped replica does not vote', acknowledged === 0, detail);
+  const acknowledged = stage.load.counts.ok - before;
+  stage.check(
+    'the wiped replica does not vote',
+    acknowledged === 0,
+    `${acknowledged} operations succeeded without a majority of voters`,
+  );
   await stage.startAgain(...victims);
   await stage.ready(...stage.ids);
 }
 
-/** The acknowledged part of a write-ahead file. */
-interface Written {
-  readonly file: string;
-  readonly bytes: number;
+/** Waits until the leader says that the replica waits for kvctl member readmit. @throws Error when it does not */
+async function waitsForReadmit(stage: Stage, id: number): Promise<void> {
+  let note = '';
+  const waits = ofMembers(stage, ({ members }) => {
+    note = members.find((member) => member.id === id)?.note ?? note;
+    return note.includes('member readmit');
+  });
+  await stage.cluster.expect(DONE_MS, waits, () => `replica ${id} does not wait to be admitted: ${note}`);
+}
+
+/** Checks that a replica that lost its disk votes again, with another incarnation than `before`. */
+async function votesAgain(stage: Stage, id: number, before: string): Promise<void> {
+  const fromMs = stage.now;
+  let note = 'no answer';
+  const isVoter = await stage.cluster.waitFor(
+    DONE_MS,
+    ofMembers(stage, ({ members, done }) => {
+      const found = members.find((member) => member.id === id);
+      note = found?.note ?? note;
+      return found?.role === 'voter' && found.incarnation !== before && done;
+    }),
+  );
+  stage.check(
+    'a replica that lost its disk votes again',
+    isVoter,
+    isVoter ? `replica ${id} votes after ${stage.msSince(fromMs)} ms` : `replica ${id}: ${note}`,
+  );
 }
 
 /**
- * Finds what a replica has acknowledged in its largest write-ahead file. Bytes after that may be lost
- * silently, as in a crash. Writes follow each other, so the next acknowledgement covers all that is in the
- * file now.
+ * Kills a replica, flips bits in its largest write-ahead file, and starts it again. The bits are in the middle of what
+ * it has acknowledged, where every byte counts: later bytes may be lost silently, as in a crash.
  */
-async function acknowledged(stage: Stage, id: number, part: 'state' | 'log'): Promise<Written> {
+async function flipBits(stage: Stage, id: number, part: 'state' | 'log'): Promise<void> {
   const dataDir = stage.cluster.dataDir(id);
-  let written: Written = { file: '', bytes: 0 };
-  await stage.until(`replica ${id} has written to its ${part}`, async () => {
-    written = largestIn(path.join(dataDir, part));
-    return written.bytes >= LEAST_BYTES;
+  const directory = path.join(dataDir, part);
+  let file = '';
+  let bytes = 0;
+  await stage.until(`replica ${id} has written to its ${part}`, () => {
+    const files = readdirSync(directory)
+      .filter((name) => name.endsWith('.log'))
+      .map((name) => path.join(directory, name));
+    [file = ''] = files.sort((a, b) => sizeOf(b) - sizeOf(a));
+    bytes = sizeOf(file);
+    return bytes >= LEAST_BYTES;
   });
-  const readAcknowledged = () => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
-  const before = readAcknowledged();
-  await stage.until(`replica ${id} has acknowledged it`, async () => readAcknowledged() !== before);
-  return written;
-}
-
-/** The largest write-ahead file in a directory. */
-function largestIn(directory: string): Written {
-  const [largest] = readdirSync(directory)
-    .filter((name) => name.endsWith('.log'))
-    .map((name) => path.join(directory, name))
-    .map((file) => ({ file, bytes: statSync(file, { throwIfNoEntry: false })?.size ?? 0 }))
-    .sort((a, b) => b.bytes - a.bytes);
-  return largest ?? { file: directory, bytes: 0 };
-}
-
-/** Flips bits in the middle of the file, where every byte counts. */
-function flip(stage: Stage, { file, bytes }: Written): void {
+  // Writes follow each other, so the next acknowledgement covers all that is in the file now.
+  const acknowledged = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
+  const before = acknowledged();
+  await stage.until(`replica ${id} has acknowledged it`, () => acknowledged() !== before);
+  stage.inject(`kill -9 of replica ${id}, ${FLIPS} bits flipped in its ${part}`);
+  await stage.cluster.kill(id);
   const content = readFileSync(file);
-  const handle = openSync(file, 'r+');
   for (let flipped = 0; flipped < FLIPS; flipped++) {
     const at = Math.floor(bytes * (0.25 + stage.random() / 2));
-    writeSync(handle, Buffer.of((content[at] ?? 0) ^ (1 << Math.floor(stage.random() * 8))), 0, 1, at);
+    content[at] = content.readUInt8(at) ^ (1 << Math.floor(stage.random() * 8));
   }
-  closeSync(handle);
+  writeFileSync(file, content);
+  stage.restart(id);
 }
 
-function diskOf(stage: Stage): string {
-  return path.join(stage.dir, 'small-disk');
+function sizeOf(file: string): number {
+  return statSync(file, { throwIfNoEntry: false })?.size ?? 0;
 }
 
-/**
- * Fills the disk again and again until the replica says that it is full. The replica first gives up its
- * reserve, and may free more.
- */
-async function fillUntilNoticed(stage: Stage, victim: number, filler: string): Promise<void> {
-  const handle = openSync(filler, 'a');
-  const fill = (): void => {
-    try {
-      for (;;) writeSync(handle, CHUNK);
-    } catch (error) {
-      if (!(error instanceof Error && 'code' in error && error.code === 'ENOSPC')) throw error;
-    }
-  };
+function diskOf({ cluster }: Stage): string {
+  return path.join(cluster.dir, 'small-disk');
+}
+
+/** Makes the file as large as its disk allows. */
+function fill(file: string): void {
   try {
-    await stage.untilState(victim, 'says that its log has no room', (state) => {
-      fill();
-      return state.role === 'stopped';
-    });
-    stage.check('it says that its disk is full', true, `replica ${victim} votes on nothing`);
-  } finally {
-    closeSync(handle);
+    for (;;) appendFileSync(file, CHUNK);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;
   }
 }
 
-function unmount(disk: string): void {
-  try {
-    execFileSync('umount', ['-l', disk], { stdio: 'pipe' });
-  } catch {
-    // The disk was not mounted.
-  }
+/** Does nothing when the disk is not mounted. */
+function unmount(stage: Stage): void {
+  spawnSync('umount', ['-l', diskOf(stage)]);
 }

@@ -1,139 +1,10 @@
 /**
- * Drills on the network: replicas that are cut off, and links that work in one direction, flap, or are slow
- * or narrow.
+ * Drills in which messages come late or never: replicas that are cut off or slow, and links that work in one direction,
+ * flap, or are slow or narrow.
  */
-import { connect } from '@kvd/client';
-import { type Drill, FIVE_REPLICAS, rounds, THREE_REPLICAS } from '../drill.js';
-import type { Stage } from '../stage.js';
-
-const DID = { held: 'pieces held back', late: 'pieces made late', reset: 'connections ended' } as const;
-
-/**
- * Repeats `round`, and then checks that the links had these effects. Without them the drill would prove
- * nothing.
- */
-function onLinks(
-  effects: readonly (keyof typeof DID)[],
-  round: (stage: Stage) => Promise<void>,
-): Drill['inflict'] {
-  return async (stage) => {
-    await rounds(round)(stage);
-    checkLinks(stage, effects);
-  };
-}
-
-function checkLinks(stage: Stage, effects: readonly (keyof typeof DID)[]): void {
-  const found = stage.network.effects();
-  const detail = effects.map((effect) => `${found[effect]} ${DID[effect]}`).join(', ');
-  stage.check(
-    'the links did as they were told',
-    effects.every((effect) => found[effect] > 0),
-    detail,
-  );
-}
-
-export const partitionLeader: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'partition-leader',
-  about:
-    'the leader is cut off from the others, while clients still reach it: it acknowledges nothing, and the others go on',
-  inflict: onLinks(['held'], async (stage) => {
-    const victim = await stage.leader();
-    const others = stage.others(victim);
-    stage.inject(`replica ${victim}, the leader, cut off from the others`);
-    stage.network.part([victim], others);
-    await stage.pause(1_500, 2_500);
-    const next = await stage.leader();
-    stage.check('another one leads', next !== victim, `replica ${next} while replica ${victim} is cut off`);
-    stage.heal();
-    await stage.pause(300, 800);
-  }),
-};
-
-export const partitionHalves: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'partition-halves',
-  about: 'a minority and a majority of the replicas are cut off from each other: only the majority goes on',
-  inflict: onLinks(['held'], async (stage) => {
-    const minority = stage.pick(stage.tolerated);
-    const majority = stage.others(...minority);
-    stage.inject(`replicas ${minority.join(', ')} parted from ${majority.join(', ')}`);
-    stage.network.part(minority, majority);
-    await stage.pause(1_200, 2_200);
-    stage.heal();
-    await stage.pause(300, 800);
-  }),
-};
-
-export const oneWayLink: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'one-way-link',
-  about: 'the links of one replica work in one direction only: nobody is blocked',
-  async inflict(stage) {
-    let kind = Math.floor(stage.random() * 3);
-    do {
-      const leader = await stage.leader();
-      const follower = stage.pickOne(stage.others(leader));
-      if (kind === 0) {
-        stage.inject(`nothing that replica ${leader}, the leader, says arrives`);
-        stage.network.mute([leader], stage.ids);
-      } else if (kind === 1) {
-        stage.inject(`replica ${leader}, the leader, hears nobody`);
-        stage.network.mute(stage.ids, [leader]);
-      } else {
-        stage.inject(`replica ${follower} does not hear replica ${leader}, the leader`);
-        stage.network.mute([leader], [follower]);
-      }
-      kind = (kind + 1) % 3;
-      await stage.pause(1_000, 2_000);
-      stage.heal();
-      await stage.pause(300, 600);
-    } while (!stage.isOver);
-    checkLinks(stage, ['held']);
-  },
-};
-
-export const flappingLink: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'flapping-link',
-  about: 'the links between the leader and another replica break and heal several times a second',
-  inflict: onLinks(['held', 'reset'], async (stage) => {
-    const leader = await stage.leader();
-    const follower = stage.pickOne(stage.others(leader));
-    stage.inject(`the links between replica ${leader}, the leader, and replica ${follower} flap`);
-    for (let flap = 0; flap < 8; flap++) {
-      stage.network.reset(leader, follower);
-      if (flap % 4 === 3) for (const id of stage.others(leader)) stage.network.reset(leader, id);
-      stage.network.part([leader], [follower]);
-      await stage.pause(20, 150);
-      stage.network.heal();
-      await stage.pause(20, 150);
-    }
-  }),
-};
-
-export const slowLink: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'slow-link',
-  about: 'messages of the leader are late by up to 150 ms, then those of one replica by half a second',
-  inflict: onLinks(['late'], async (stage) => {
-    const leader = await stage.leader();
-    stage.inject(`all links of replica ${leader}, the leader, are late by 20 to 150 ms`);
-    const late = { type: 'slow', delayMs: 20, jitterMs: 130 } as const;
-    stage.network.set([leader], stage.ids, late);
-    stage.network.set(stage.ids, [leader], late);
-    await stage.pause(1_000, 2_000);
-    stage.network.heal();
-    const distant = stage.pickOne();
-    stage.inject(`replica ${distant} is 500 ms away`);
-    const far = { type: 'slow', delayMs: 500, jitterMs: 50 } as const;
-    stage.network.set([distant], stage.ids, far);
-    stage.network.set(stage.ids, [distant], far);
-    await stage.pause(1_000, 2_000);
-    stage.heal();
-    await stage.pause(200, 400);
-  }),
-};
+import { seconds } from '../../words.js';
+import { HELD } from '../cluster/network.js';
+import { type DrillRow, rounds } from '../drill.js';
 
 const NARROW_BYTES_PER_S = 2_000_000;
 /**
@@ -145,17 +16,109 @@ const LARGE_COUNT = 8;
 /** Several times as long as the narrow links need for it. */
 const LARGE_MS = 20_000;
 
-export const narrowLink: Drill = {
-  ...THREE_REPLICAS,
-  name: 'narrow-link',
-  about:
-    'links carry 2 MB a second, and a client writes 4 MB at once: everything is late, and nothing else happens',
-  goesOn: false,
-  async inflict(stage) {
-    const { endpoints } = stage.cluster;
-    const kv = await connect({ endpoints, name: 'large', timeoutMs: LARGE_MS, connectTimeoutMs: LARGE_MS });
-    try {
-      do {
+export const LINKS: readonly DrillRow[] = [
+  {
+    name: 'partition-leader',
+    about:
+      'the leader is cut off from the others, while clients still reach it: it acknowledges nothing, and the others go on',
+    links: ['held'],
+    inflict: rounds(async (stage) => {
+      const victim = await stage.leader();
+      stage.inject(`replica ${victim}, the leader, cut off from the others`);
+      stage.network.part([victim], stage.ids);
+      await stage.pause(1_500, 2_500);
+      const next = await stage.leader();
+      stage.check('another one leads', next !== victim, `replica ${next} while replica ${victim} is cut off`);
+      stage.heal();
+      await stage.pause(300, 800);
+    }),
+  },
+  {
+    name: 'partition-halves',
+    about: 'a minority and a majority of the replicas are cut off from each other: only the majority goes on',
+    links: ['held'],
+    inflict: rounds(async (stage) => {
+      const minority = stage.pick(stage.tolerated);
+      const majority = stage.others(...minority);
+      stage.inject(`replicas ${minority.join(', ')} parted from ${majority.join(', ')}`);
+      stage.network.part(minority, majority);
+      await stage.pause(1_200, 2_200);
+      stage.heal();
+      await stage.pause(300, 800);
+    }),
+  },
+  {
+    name: 'one-way-link',
+    about: 'the links of one replica work in one direction only: nobody is blocked',
+    links: ['held'],
+    inflict(stage) {
+      const { network, ids } = stage;
+      let turn = Math.floor(stage.random() * 3);
+      return stage.repeat(async () => {
+        const leader = await stage.leader();
+        const follower = stage.pickOne(leader);
+        const kind = turn++ % 3;
+        if (kind === 0) {
+          stage.inject(`nothing that replica ${leader}, the leader, says arrives`);
+          network.set([leader], ids, HELD);
+        } else if (kind === 1) {
+          stage.inject(`replica ${leader}, the leader, hears nobody`);
+          network.set(ids, [leader], HELD);
+        } else {
+          stage.inject(`replica ${follower} does not hear replica ${leader}, the leader`);
+          network.set([leader], [follower], HELD);
+        }
+        await stage.pause(1_000, 2_000);
+        stage.heal();
+        await stage.pause(300, 600);
+      });
+    },
+  },
+  {
+    name: 'flapping-link',
+    about: 'the links between the leader and another replica break and heal several times a second',
+    links: ['held', 'reset'],
+    inflict: rounds(async (stage) => {
+      const leader = await stage.leader();
+      const follower = stage.pickOne(leader);
+      stage.inject(`the links between replica ${leader}, the leader, and replica ${follower} flap`);
+      for (let flap = 0; flap < 8; flap++) {
+        for (const id of flap % 4 === 3 ? stage.others(leader) : [follower]) stage.network.reset(leader, id);
+        stage.network.part([leader], [follower]);
+        await stage.pause(20, 150);
+        stage.network.heal();
+        await stage.pause(20, 150);
+      }
+    }),
+  },
+  {
+    name: 'slow-link',
+    about: 'messages of the leader are late by up to 150 ms, then those of one replica by half a second',
+    links: ['late'],
+    inflict: rounds(async (stage) => {
+      const { network, ids } = stage;
+      const leader = await stage.leader();
+      stage.inject(`all links of replica ${leader}, the leader, are late by 20 to 150 ms`);
+      network.part([leader], ids, { type: 'slow', delayMs: 20, jitterMs: 130 });
+      await stage.pause(1_000, 2_000);
+      network.heal();
+      const distant = stage.pickOne();
+      stage.inject(`replica ${distant} is 500 ms away`);
+      network.part([distant], ids, { type: 'slow', delayMs: 500, jitterMs: 50 });
+      await stage.pause(1_000, 2_000);
+      stage.heal();
+      await stage.pause(200, 400);
+    }),
+  },
+  {
+    name: 'narrow-link',
+    about:
+      'links carry 2 MB a second, and a client writes 4 MB at once: everything is late, and nothing else happens',
+    replicas: 3,
+    mayStall: true,
+    links: ['late'],
+    inflict: (stage) =>
+      stage.repeatWithClient('large', LARGE_MS, async (kv) => {
         stage.inject('all links carry 2 MB a second; 4 MB are written at once');
         stage.network.set(stage.ids, stage.ids, { type: 'narrow', bytesPerS: NARROW_BYTES_PER_S });
         const fromMs = stage.now;
@@ -163,18 +126,28 @@ export const narrowLink: Drill = {
           kv.put(`large/${i}`, Buffer.alloc(LARGE_BYTES, `value ${i}, `)),
         );
         const done = (await Promise.allSettled(puts)).filter(({ status }) => status === 'fulfilled').length;
-        const tookS = ((stage.now - fromMs) / 1000).toFixed(1);
         stage.check(
           'large values arrive',
           done === LARGE_COUNT,
-          `${done} of ${LARGE_COUNT} values of 500 KB acknowledged within ${tookS} s`,
+          `${done} of ${LARGE_COUNT} values of 500 KB acknowledged within ${seconds(stage.now - fromMs)}`,
         );
         stage.heal();
         await stage.pause(200, 400);
-      } while (!stage.isOver);
-    } finally {
-      await kv.close();
-    }
-    checkLinks(stage, ['late']);
+      }),
   },
-};
+  {
+    name: 'slow-follower',
+    about:
+      'one follower is paused again and again, as on an overloaded machine: the others do not wait for it',
+    async inflict(stage) {
+      const victim = stage.pickOne(await stage.leader());
+      await stage.repeat(async () => {
+        stage.inject(`replica ${victim} stalls`);
+        stage.cluster.pause(victim);
+        await stage.pause(100, 1_200);
+        stage.cluster.resume(victim);
+        await stage.pause(50, 300);
+      });
+    },
+  },
+];

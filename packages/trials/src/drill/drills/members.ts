@@ -1,78 +1,103 @@
-/**
- * Drills on members: disks are lost and their replicas readmitted, the cluster grows and shrinks, and all
- * replicas are replaced.
- */
-import { type Drill, FIVE_REPLICAS, rounds, THREE_REPLICAS } from '../drill.js';
+/** Drills on members: the cluster grows and shrinks, and all replicas are replaced. And how drills change members. */
+import type { MemberChange, MembersReport } from '@kvd/protocol';
+import { type DrillRow, rounds } from '../drill.js';
 import type { Stage } from '../stage.js';
-import { changeMembers, joinOne, votesAgain } from '../tools/change-members.js';
 
-/** The exit code of a removed kvd. */
-const REMOVED = 6;
+/** How a removed kvd ends. */
+const REMOVED = 'exit 6';
+/** Long enough for an election in between. */
+const REQUEST_MS = 10_000;
+const POLL_MS = 1_000;
+/** Time for a change to be done, and for a removed replica to end. */
+export const DONE_MS = 30_000;
 
-export const loseDisks: Drill = {
-  ...FIVE_REPLICAS,
-  name: 'lose-disks',
-  about:
-    'kill -9 of a replica, and its data removed, then the same with another one and with the leader: each is readmitted by itself',
-  inflict: rounds(async (stage) => {
-    const leader = await stage.leader();
-    for (const victim of stage.pick(2, stage.others(leader))) await loseDisk(stage, victim);
-    await loseDisk(stage, await stage.leader());
-  }),
-};
+export const MEMBERS: readonly DrillRow[] = [
+  {
+    name: 'grow-and-shrink',
+    about:
+      'two replicas join, become voters and leave again, one of them perhaps while it leads: nobody should notice',
+    replicas: 3,
+    inflict: rounds(async (stage) => {
+      const joined: number[] = [];
+      while (joined.length < 2) {
+        const id = await joinOne(stage);
+        stage.inject(`replica ${id} joined, and is added`);
+        await changeMembers(stage, { type: 'add', replicaId: id, promote: true, replaces: 0 });
+        joined.push(id);
+      }
+      await stage.pause(200, 600);
+      const [leaving = 0] = stage.pick(1, joined);
+      await changeMembers(stage, { type: 'move-leader', replicaId: leaving });
+      for (const id of joined) {
+        stage.inject(`replica ${id} is removed${id === leaving ? ', which may lead' : ''}`);
+        await remove(stage, id);
+      }
+      await stage.pause(200, 400);
+    }),
+  },
+  {
+    name: 'replace-all',
+    about:
+      'every replica is replaced by a new one, one after the other, the leader too: nobody should notice',
+    replicas: 3,
+    inflict: rounds(async (stage) => {
+      for (const old of stage.ids) {
+        const young = await joinOne(stage);
+        stage.inject(`replica ${young} replaces replica ${old}`);
+        await remove(stage, old, young);
+        await stage.pause(50, 200);
+      }
+    }),
+  },
+];
 
-export const growAndShrink: Drill = {
-  ...THREE_REPLICAS,
-  name: 'grow-and-shrink',
-  about:
-    'two replicas join, become voters and leave again, one of them perhaps while it leads: nobody should notice',
-  inflict: rounds(async (stage) => {
-    const joined: number[] = [];
-    for (let count = 0; count < 2; count++) {
-      const id = await joinOne(stage);
-      stage.inject(`replica ${id} joined, and is added`);
-      await changeMembers(stage, { type: 'add', replicaId: id, promote: true, replaces: 0 });
-      joined.push(id);
-    }
-    await stage.pause(200, 600);
-    const leaving = stage.pickOne(joined);
-    await changeMembers(stage, { type: 'move-leader', replicaId: leaving });
-    for (const id of joined) {
-      stage.inject(`replica ${id} is removed${id === leaving ? ', which may lead' : ''}`);
-      stage.cluster.release(id, null);
-      await changeMembers(stage, { type: 'remove', replicaId: id });
-      await stopped(stage, id);
-    }
-    await stage.pause(200, 400);
-  }),
-};
-
-export const replaceAll: Drill = {
-  ...THREE_REPLICAS,
-  name: 'replace-all',
-  about: 'every replica is replaced by a new one, one after the other, the leader too: nobody should notice',
-  inflict: rounds(async (stage) => {
-    for (const old of stage.ids) {
-      const young = await joinOne(stage);
-      stage.inject(`replica ${young} replaces replica ${old}`);
-      stage.cluster.release(old, young);
-      await changeMembers(stage, { type: 'add', replicaId: young, promote: true, replaces: old });
-      await stopped(stage, old);
-      await stage.pause(50, 200);
-    }
-  }),
-};
-
-async function loseDisk(stage: Stage, id: number): Promise<void> {
-  const before = (await stage.cluster.state(id))?.incarnation ?? '';
-  await stage.wipe(id);
-  await stage.pause(50, 300);
-  stage.restart(id);
-  await votesAgain(stage, id, before);
+/** Removes a replica, or replaces it by `successor`, and checks that it stops. */
+async function remove(stage: Stage, id: number, successor?: number): Promise<void> {
+  const { cluster } = stage;
+  cluster.release(id, successor);
+  await changeMembers(
+    stage,
+    successor === undefined
+      ? { type: 'remove', replicaId: id }
+      : { type: 'add', replicaId: successor, promote: true, replaces: id },
+  );
+  await cluster.waitFor(DONE_MS, () => !cluster.isRunning(id));
+  const how = cluster.ending(id);
+  stage.check('removed replicas stop', how === REMOVED, `replica ${id}: ${how}`);
 }
 
-async function stopped(stage: Stage, id: number): Promise<void> {
-  const ended = await stage.cluster.ended(id);
-  const how = ended === null ? 'still runs' : (ended.signal ?? `exit ${ended.code}`);
-  stage.check('removed replicas stop', ended?.code === REMOVED, `replica ${id}: ${how}`);
+/** Starts one more replica. Returns its id once the leader knows it. @throws Error when it never does */
+async function joinOne(stage: Stage): Promise<number> {
+  const id = await stage.cluster.join();
+  const isThere = ofMembers(stage, ({ waiting }) => waiting.some((replica) => replica.id === id));
+  await stage.cluster.expect(DONE_MS, isThere, () => `the leader never heard of replica ${id}`);
+  return id;
+}
+
+/** Makes a change and waits until it is done. @throws Error when that takes too long */
+export async function changeMembers(stage: Stage, change: MemberChange): Promise<void> {
+  const {
+    cluster,
+    options: { members },
+  } = stage;
+  await new members.MembersClient(cluster.endpoints, REQUEST_MS).request({
+    change,
+    plan: false,
+    force: false,
+  });
+  let missing = '';
+  const isDone = ofMembers(stage, (report) => {
+    const progress = members.progressOf(change, report, 0);
+    missing = progress.stage;
+    return progress.isDone;
+  });
+  await cluster.expect(DONE_MS, isDone, () => `a change is not done after ${DONE_MS} ms: ${missing}`);
+}
+
+/** Makes a test that asks the leader about the members. It fails when nobody answers. */
+export function ofMembers(
+  { cluster, options }: Stage,
+  isSo: (report: MembersReport) => boolean,
+): () => Promise<boolean> {
+  return () => new options.members.MembersClient(cluster.endpoints, POLL_MS).ask().then(isSo, () => false);
 }

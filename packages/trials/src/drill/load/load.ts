@@ -1,84 +1,109 @@
 /**
- * Runs the clients of a drill. Each does one operation after the other, and records what it asked and what it
- * was told. The times of the successes show how long the cluster served nobody.
+ * Runs the clients and watchers of a drill. Each client does one operation after the other, and records what it asked
+ * and what it was told. The times of the successes show how long the cluster served nobody.
  */
-import { type Completion, HistoryRecorder } from '@kvd/checker';
+import { type Completion, HistoryRecorder, type Operation } from '@kvd/checker';
+import { connect, type ConnectOptions, type HistoryRevision, type KvdClient } from '@kvd/client';
+import { parseTxnJson } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { seededRandom } from '../../random.js';
-import { DataLoad } from '../model/data-load.js';
-import { type DrillClient, FaithfulClient, openRoamingClient } from './drill-client.js';
-import { type DrillCall, SHARED_KEYS, Workload } from './workload.js';
+import { messageOf } from '../../words.js';
+import { DataJudge, type DataReport } from '../judge/data-judge.js';
+import { Ledger } from '../judge/ledger.js';
+import { CONNECT_MS, type DrillClient, FaithfulClient, OPERATION_MS, RoamingClient } from './drill-client.js';
+import { ClientWatcher, StreamWatcher } from './watchers.js';
+import {
+  ACCOUNT_KEYS,
+  ACCOUNT_START,
+  BANK_PREFIX,
+  COUNTER_KEY,
+  type DataCall,
+  type DrillCall,
+  nextDataCall,
+  SHARED_KEYS,
+  Workload,
+} from './workload.js';
 
-export interface LoadOptions {
-  readonly clients: number;
-  readonly seed: number;
-  /** The array changes in place when a replica is replaced. */
-  readonly endpoints: readonly string[];
-  /** Returns the milliseconds since the drill began. */
-  readonly now: () => number;
-}
-
-/**
- * The average pause between two operations of a client. The cluster should keep the machine busy, not the
- * clients.
- */
+/** The average pause between two operations of a client. The cluster should keep the machine busy, not the clients. */
 const THINK_MS = 3;
 /** The pause after a failure, which may come at once when nobody listens. */
 const FAILURE_PAUSE_MS = 60;
 const READS: readonly string[] = ['get', 'scan', 'audit'];
+/** Time limit of operations after all faults. */
+const ASK_MS = 15_000;
+/** Time for every watcher to see the last revision after all faults. */
+const WATCHED_MS_MAX = 30_000;
+const POLL_MS = 20;
 
 export class Load {
+  /** Records puts, gets, deletes and scans for the checker. Transactions are in the ledger. */
   readonly recorder: HistoryRecorder;
-  /** Transactions and watchers, which the recorder cannot record. */
-  readonly data = new DataLoad();
-  /** The outcomes of all operations, also of those in `data`. */
+  /** The outcomes of all operations. */
   readonly counts = { ok: 0, fail: 0, unknown: 0 };
   /** The time of each success, ascending. */
   readonly successes: number[] = [];
   /** The number of refusals by error code. */
   readonly errors = new Map<string, number>();
-  private readonly lastSuccess: number[];
+  /** The watchers that can be cut off and moved. */
+  streams: readonly StreamWatcher[] = [];
+  private watchers: readonly (StreamWatcher | ClientWatcher)[] = [];
+  private readonly ledger = new Ledger();
+  private readonly workloads: readonly Workload[];
   /** The time of the last successful write of each client. */
-  private readonly lastWrite: number[];
-  private readonly workloads: Workload[];
-  private readonly loops: Promise<void>[] = [];
-  private clients: DrillClient[] = [];
+  private readonly lastWrites: number[];
+  private readonly connections: KvdClient[] = [];
+  private loops: readonly Promise<void>[] = [];
   private stopping = false;
 
-  constructor(private readonly options: LoadOptions) {
-    const { now, clients, seed } = options;
+  /** `endpoints` changes in place when a replica is replaced. `now` returns the milliseconds since the drill began. */
+  constructor(
+    private readonly setting: { readonly clients: number; readonly seed: number },
+    private readonly endpoints: readonly string[],
+    private readonly now: () => number,
+  ) {
+    const { clients, seed } = setting;
     this.recorder = new HistoryRecorder({ now });
-    this.lastSuccess = Array.from({ length: clients }, () => Number.NEGATIVE_INFINITY);
-    this.lastWrite = [...this.lastSuccess];
-    this.workloads = Array.from({ length: clients }, (_, index) => {
-      return new Workload(nameOf(index), clients, seededRandom(seed * 1_009 + index));
-    });
-  }
-
-  /** Starts all clients. Resolves once they work. */
-  async start(): Promise<void> {
-    const { clients, endpoints } = this.options;
-    await this.data.open(endpoints);
-    const opening = Array.from({ length: clients }, async (_, index): Promise<DrillClient> => {
-      const addressOf = (): string => endpoints[(index >> 1) % endpoints.length] ?? '';
-      const name = nameOf(index);
-      return index % 2 === 0 ? openRoamingClient(endpoints, name) : new FaithfulClient(addressOf, name);
-    });
-    this.clients = await Promise.all(opening);
-    this.loops.push(
-      ...this.workloads.flatMap((workload, index) => {
-        const client = this.clients[index];
-        return client === undefined ? [] : [this.work(client, workload, index)];
-      }),
+    this.workloads = Array.from(
+      { length: clients },
+      (_, index) => new Workload(`c${index + 1}`, clients, seededRandom(seed * 1_009 + index)),
     );
+    this.lastWrites = this.workloads.map(() => Number.NEGATIVE_INFINITY);
   }
 
-  /** Waits for operations under way and begins no more. @throws what a client threw that is not an outcome */
+  /** Opens the accounts, and starts all watchers and clients. @throws KvdError when no replica answers */
+  async start(): Promise<void> {
+    const { endpoints } = this;
+    await this.connect({ name: 'judge', timeoutMs: ASK_MS });
+    const watcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
+    this.streams = endpoints.map((_, index) => new StreamWatcher(endpoints, index));
+    this.watchers = [...this.streams, watcher];
+    // The judge needs the whole history at the end.
+    await this.judgeClient.setRetention({ keepRevisions: 0, keepMs: 0 });
+    await this.judgeClient.transact(parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, ACCOUNT_START)))));
+    const opening = this.workloads.map(async (workload, index) => {
+      const { client: name } = workload;
+      const client =
+        index % 2 === 0
+          ? new RoamingClient(await this.connect({ name, timeoutMs: OPERATION_MS }))
+          : new FaithfulClient(() => endpoints[(index >> 1) % endpoints.length] ?? '', name);
+      return () => this.work(client, workload, index);
+    });
+    this.loops = (await Promise.all(opening)).map((work) => work());
+  }
+
+  /**
+   * Begins no more operations, waits for those under way, and asks the cluster what became of unknown transactions.
+   * @throws what a client threw that is not an outcome
+   */
   async stop(): Promise<void> {
     this.stopping = true;
     await Promise.all(this.loops);
-    await this.data.settle();
-    await Promise.all(this.clients.map((client) => client.close()));
+    await this.ledger.settle((name) => this.judgeClient.outcome(name));
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.watchers.map((watcher) => watcher.close()));
+    await Promise.all(this.connections.map((kv) => kv.close()));
   }
 
   /** Every key that a client may have written. */
@@ -86,9 +111,9 @@ export class Load {
     return [...SHARED_KEYS, ...this.workloads.flatMap((workload) => workload.ownKeys)];
   }
 
-  /** Has every client succeeded since this time, with a write among the successes? */
+  /** Has every client written something since this time? */
   allSucceededSince(sinceMs: number): boolean {
-    return [...this.lastSuccess, ...this.lastWrite].every((last) => last > sinceMs);
+    return this.lastWrites.every((last) => last > sinceMs);
   }
 
   /** The longest time without a success in an interval, and when it began. */
@@ -102,42 +127,99 @@ export class Load {
     return longest;
   }
 
+  /** Reads the whole history of the cluster. @throws KvdError */
+  history(): AsyncIterable<HistoryRevision> {
+    // Without this it would begin at the oldest revision that is kept, and never fail.
+    return this.judgeClient.history({ fromRevision: 1 });
+  }
+
+  /** Call it when all replicas are up and nobody writes. `operations` are those that the checker judges. */
+  async judgeData(operations: readonly Operation[]): Promise<DataReport> {
+    const { watchers } = this;
+    const judge = new DataJudge(this.ledger, watchers);
+    try {
+      for await (const revision of this.history()) judge.take(revision);
+      const deadlineMs = performance.now() + WATCHED_MS_MAX;
+      while (judge.awaitsWatchers && performance.now() < deadlineMs) await sleep(POLL_MS);
+      judge.finish(operations);
+    } catch (error) {
+      judge.find('history', `it cannot be read: ${messageOf(error)}`);
+    }
+    return judge.report;
+  }
+
+  private get judgeClient(): KvdClient {
+    const [first] = this.connections;
+    if (first === undefined) throw new Error('no client was opened');
+    return first;
+  }
+
+  private async connect(options: Partial<ConnectOptions>): Promise<KvdClient> {
+    const kv = await connect({ endpoints: this.endpoints, connectTimeoutMs: CONNECT_MS, ...options });
+    this.connections.push(kv);
+    return kv;
+  }
+
   private async work(client: DrillClient, workload: Workload, index: number): Promise<void> {
-    const random = seededRandom(this.options.seed * 2_003 + index);
+    const random = seededRandom(this.setting.seed * 2_003 + index);
+    const operate = async (call: DrillCall): Promise<Completion> => {
+      const id = this.recorder.invoke(workload.client, call);
+      const completion = await client.perform(call);
+      this.recorder.complete(id, completion);
+      return completion;
+    };
     while (!this.stopping) {
-      const data = this.data.next(random);
-      const call = data ?? workload.next();
-      const completion = await (data === null
-        ? this.operate(client, call as DrillCall, index)
-        : this.data.perform(client, data));
+      const call = nextDataCall(random, this.ledger.known) ?? workload.next();
+      const completion = await ('key' in call || 'prefix' in call
+        ? operate(call)
+        : this.performData(client, call));
       this.counts[completion.outcome] += 1;
       if (completion.outcome === 'ok') {
-        const nowMs = this.options.now();
-        this.successes.push(nowMs);
-        this.lastSuccess[index] = nowMs;
-        if (!READS.includes(call.op)) this.lastWrite[index] = nowMs;
+        this.successes.push(this.now());
+        if (!READS.includes(call.op)) this.lastWrites[index] = this.now();
         await sleep(Math.random() * THINK_MS * 2);
       } else {
-        this.noteError(completion.error ?? '');
+        const code = /KVD_[A-Z_]+/.exec(completion.error ?? '')?.[0] ?? 'no answer';
+        this.errors.set(code, (this.errors.get(code) ?? 0) + 1);
         await sleep(FAILURE_PAUSE_MS);
       }
     }
   }
 
-  /** Runs an operation and records it for the checker. */
-  private async operate(client: DrillClient, call: DrillCall, index: number): Promise<Completion> {
-    const id = this.recorder.invoke(nameOf(index), call);
-    const completion = await client.perform(call);
-    this.recorder.complete(id, completion);
+  /** Runs an operation on the bank or the counter, and notes in the ledger what the client was told. */
+  private async performData(client: DrillClient, call: DataCall): Promise<Completion> {
+    const { ledger } = this;
+    const floor = ledger.highest;
+    if (call.op === 'audit') {
+      const read = await client.perform({ op: 'scan', prefix: BANK_PREFIX }, call.revision);
+      ledger.noteAudit(call.revision, read, floor);
+      return read;
+    }
+    const changes =
+      call.op === 'add' ? { [COUNTER_KEY]: 1 } : { [call.from]: -call.amount, [call.to]: call.amount };
+    const operations: object[] = [];
+    const compares: object[] = [];
+    for (const [key, delta] of Object.entries(changes)) {
+      if (call.op === 'add' || call.how === 'add') {
+        operations.push({ add: { key, delta } });
+        continue;
+      }
+      const read = await client.perform({ op: 'get', key });
+      if (read.outcome !== 'ok') return read;
+      compares.push({ key, modRevision: read.modRevision ?? 0 });
+      operations.push(put(key, Number(read.value) + delta));
+    }
+    const completion = await client.transact(txn(operations, compares));
+    ledger.noteTxn(call, completion, floor);
     return completion;
-  }
-
-  private noteError(error: string): void {
-    const code = /KVD_[A-Z_]+/.exec(error)?.[0] ?? 'no answer';
-    this.errors.set(code, (this.errors.get(code) ?? 0) + 1);
   }
 }
 
-function nameOf(index: number): string {
-  return `c${index + 1}`;
+/** Formats a transaction as JSON. */
+function txn(operations: readonly object[], compares: readonly object[] = []): string {
+  return `{"if":${JSON.stringify(compares)},"then":${JSON.stringify(operations)}}`;
+}
+
+function put(key: string, amount: number): object {
+  return { put: { key, value: String(amount) } };
 }

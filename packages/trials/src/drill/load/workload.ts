@@ -1,11 +1,16 @@
 /**
- * Chooses the operations of the clients of a drill. Most use a few keys that all clients share, so that their
- * operations meet. Every value is written only once, so that a read tells which write it saw. Some writes go
- * to a new key that nobody touches again: if such a write was acknowledged, it must be there at the end.
+ * Chooses the operations of the clients of a drill. Pure.
+ *
+ * Most use a few keys that all clients share, so that their operations meet. Every value is written only once, so that
+ * a read tells which write it saw. Some writes go to a new key that nobody touches again: if such a write was
+ * acknowledged, it must be there at the end.
+ *
+ * The others are transfers between the accounts of a bank, whose total never changes; increments of a counter; and
+ * scans that add up all accounts, now or in the past.
  */
 import type { Call } from '@kvd/checker';
 
-/** The operations that clients use, out of those that a history may contain. */
+/** The operations that the checker judges. */
 export type DrillCall = Extract<Call, { op: 'get' | 'put' | 'delete' | 'scan' }>;
 
 export const SHARED_PREFIX = 'drill/';
@@ -21,7 +26,7 @@ const OWN_KEYS_MAX = 20_000;
 
 export const SHARED_KEYS: readonly string[] = Array.from(
   { length: KEYS },
-  (_, index) => `${SHARED_PREFIX}${index}`,
+  (_, index) => SHARED_PREFIX + index,
 );
 
 /** Chooses the operations of one of `clients` clients. */
@@ -29,39 +34,80 @@ export class Workload {
   /** The keys that it has written once. */
   readonly ownKeys: string[] = [];
   private written = 0;
-  private readonly ownKeysMax: number;
 
   constructor(
-    private readonly client: string,
-    clients: number,
+    readonly client: string,
+    private readonly clients: number,
     private readonly random: () => number,
-  ) {
-    this.ownKeysMax = Math.floor(OWN_KEYS_MAX / clients);
-  }
+  ) {}
 
   next(): DrillCall {
-    const key = SHARED_KEYS[Math.floor(this.random() * KEYS)] ?? SHARED_PREFIX;
-    let dice = this.random();
-    const falls = (share: number): boolean => {
-      dice -= share;
-      return dice < 0;
-    };
-    if (falls(PUTS)) return this.put(key);
-    if (falls(OWN_PUTS)) return this.put(this.ownKey() ?? key);
-    if (falls(DELETES)) return { op: 'delete', key };
-    if (falls(SCANS)) return { op: 'scan', prefix: SHARED_PREFIX };
+    const key = SHARED_PREFIX + Math.floor(this.random() * KEYS);
+    const dice = this.random();
+    if (dice < PUTS + OWN_PUTS)
+      return {
+        op: 'put',
+        key: dice < PUTS ? key : (this.ownKey() ?? key),
+        value: `${this.client}.${++this.written}`,
+      };
+    if (dice < PUTS + OWN_PUTS + DELETES) return { op: 'delete', key };
+    if (dice < PUTS + OWN_PUTS + DELETES + SCANS) return { op: 'scan', prefix: SHARED_PREFIX };
     return { op: 'get', key };
   }
 
-  private put(key: string): DrillCall {
-    this.written += 1;
-    return { op: 'put', key, value: `${this.client}.${this.written}` };
-  }
-
   private ownKey(): string | undefined {
-    if (this.ownKeys.length >= this.ownKeysMax) return undefined;
-    const key = `${OWN_PREFIX}${this.client}.${this.ownKeys.length + 1}`;
-    this.ownKeys.push(key);
-    return key;
+    const number = this.ownKeys.length + 1;
+    if (number > OWN_KEYS_MAX / this.clients) return undefined;
+    this.ownKeys.push(`${OWN_PREFIX}${this.client}.${number}`);
+    return this.ownKeys.at(-1);
   }
+}
+
+export const BANK_PREFIX = 'bank/';
+export const COUNTER_KEY = 'counter';
+export const ACCOUNT_START = 100;
+const ACCOUNTS = 20;
+export const BANK_TOTAL = ACCOUNTS * ACCOUNT_START;
+const AMOUNT_MAX = 10;
+
+const account = (index: number): string => BANK_PREFIX + String(index + 1).padStart(2, '0');
+export const ACCOUNT_KEYS: readonly string[] = Array.from({ length: ACCOUNTS }, (_, index) => account(index));
+
+export interface Transfer {
+  readonly op: 'transfer';
+  readonly from: string;
+  readonly to: string;
+  readonly amount: number;
+  /** 'add': two additions. 'compare': both balances are read, and written if neither has changed since. */
+  readonly how: 'add' | 'compare';
+}
+
+/** A transfer, or an increment of the counter. */
+export type TxnCall = Transfer | { readonly op: 'add' };
+/** An audit scans the accounts as they were after `revision`. 0: as they are now. */
+export type DataCall = TxnCall | { readonly op: 'audit'; readonly revision: number };
+
+/** The share of these operations. */
+const DATA_SHARE = 0.22;
+/** The share of each kind of them. The rest are transfers. */
+const AUDITS = 0.25;
+const INCREMENTS = 0.25;
+const HALF = 0.5;
+
+/** Returns the next operation, or null when it is one of `Workload`. `known` lists revisions of the bank. */
+export function nextDataCall(random: () => number, known: readonly number[]): DataCall | null {
+  if (random() >= DATA_SHARE) return null;
+  const below = (count: number): number => Math.floor(random() * count);
+  const dice = random();
+  if (dice < AUDITS)
+    return { op: 'audit', revision: random() < HALF ? 0 : (known[below(known.length)] ?? 0) };
+  if (dice < AUDITS + INCREMENTS) return { op: 'add' };
+  const from = below(ACCOUNTS);
+  return {
+    op: 'transfer',
+    from: account(from),
+    to: account((from + 1 + below(ACCOUNTS - 1)) % ACCOUNTS),
+    amount: 1 + below(AMOUNT_MAX),
+    how: random() < HALF ? 'add' : 'compare',
+  };
 }

@@ -2,37 +2,32 @@
  * Shows a running drill on stderr: on a terminal one line that changes, with the faults above it. Elsewhere a
  * line for each fault, and now and then one about the clients.
  */
+import { stderr } from 'node:process';
 import { stripVTControlCharacters } from 'node:util';
+import { seconds } from '../../words.js';
 import type { Load } from '../load/load.js';
-import type { Watcher } from '../run-drill.js';
-import type { Injection } from '../stage.js';
-import { at, seconds } from './report-text.js';
-import type { DrillSetting } from './result.js';
+import type { DrillSetting, Injection } from './result.js';
 
 const PLAIN_EVERY_MS = 2_000;
 
-export class LiveProgress implements Watcher {
-  private lastPlainMs = 0;
+export class LiveProgress {
   private lastSeen = { ms: 0, successes: 0 };
   private drawn = false;
 
-  constructor(
-    private readonly setting: DrillSetting,
-    private readonly stderr: NodeJS.WriteStream = process.stderr,
-  ) {}
+  constructor(private readonly setting: DrillSetting) {}
 
+  /** Says what the drill does at the moment, besides the load. */
   phase(what: string): void {
-    this.line(`${this.setting.name}: ${what}`, !this.stderr.isTTY);
+    this.line(`${this.setting.name}: ${what}`);
   }
 
   injected({ atMs, what }: Injection): void {
-    this.line(`${this.setting.name}  ${at(atMs)}  ${what}`, true);
+    this.line(`${this.setting.name}  +${seconds(atMs)}  ${what}`, true);
   }
 
+  /** Call it several times a second. */
   progress(load: Load, nowMs: number): void {
-    const isDue = this.stderr.isTTY || nowMs - this.lastPlainMs >= PLAIN_EVERY_MS;
-    if (!isDue) return;
-    this.lastPlainMs = nowMs;
+    if (!stderr.isTTY && nowMs - this.lastSeen.ms < PLAIN_EVERY_MS) return;
     const { ok, fail, unknown } = load.counts;
     const perSecond = ((ok - this.lastSeen.successes) * 1000) / Math.max(1, nowMs - this.lastSeen.ms);
     this.lastSeen = { ms: nowMs, successes: ok };
@@ -40,23 +35,23 @@ export class LiveProgress implements Watcher {
     const text =
       `${name}  ${seconds(nowMs)} of ${seconds(durationMs)}  ${Math.round(perSecond)} a second  ` +
       `${ok} acknowledged, ${fail} refused, ${unknown} unknown`;
-    this.line(text, !this.stderr.isTTY);
+    this.line(text);
   }
 
   /** Clears the line. Only the faults stay on the terminal. */
   clear(): void {
-    if (this.drawn) this.stderr.write('\r\u001b[K');
+    if (this.drawn) stderr.write('\r\u001b[K');
     this.drawn = false;
   }
 
-  private line(text: string, stays: boolean): void {
+  private line(text: string, stays = !stderr.isTTY): void {
     this.clear();
     if (stays) {
-      this.stderr.write(`${text}\n`);
+      stderr.write(`${text}\n`);
       return;
     }
     // A wrapped line could not be cleared.
-    this.stderr.write(stripVTControlCharacters(text).slice(0, (this.stderr.columns || 80) - 1));
+    stderr.write(stripVTControlCharacters(text).slice(0, (stderr.columns || 80) - 1));
     this.drawn = true;
   }
 }

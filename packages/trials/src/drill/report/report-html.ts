@@ -3,8 +3,8 @@
  * that came from outside this program is escaped. Pure.
  */
 import { escapeHtml, REPORT_STYLE, violationHtml } from '@kvd/checker';
-import { dataLines } from '../model/report.js';
-import { at, seconds } from './report-text.js';
+import { seconds } from '../../words.js';
+import { dataLines, type Line } from './report-text.js';
 import { type DrillResult, findingsOf, type FinishedDrill } from './result.js';
 
 const WIDTH = 900;
@@ -43,16 +43,16 @@ function summaryTable(results: readonly DrillResult[]): string {
       result.verdict === 'skipped'
         ? [result.reason, '', '', '']
         : [
-            String(result.report.operations),
-            String(result.report.acknowledged),
-            String(result.report.unknown),
+            result.report.operations,
+            result.report.acknowledged,
+            result.report.unknown,
             `${Math.round(result.longestGap.ms)} ms`,
           ];
     const name = `<a href="#${escapeHtml(result.name)}">${escapeHtml(result.name)}</a>`;
-    return `<tr><td>${name}</td><td>${verdictOf(result)}</td>${cells.map((cell) => `<td>${escapeHtml(cell)}</td>`).join('')}</tr>`;
+    return `<tr><td>${name}</td><td>${verdictOf(result)}</td>${each('td', cells)}</tr>`;
   });
   const heads = ['drill', 'verdict', 'operations', 'acknowledged', 'unknown', 'longest break'];
-  return `<table><tr>${heads.map((head) => `<th>${head}</th>`).join('')}</tr>${rows.join('')}</table>`;
+  return `<table><tr>${each('th', heads)}</tr>${rows.join('')}</table>`;
 }
 
 function verdictOf({ verdict }: DrillResult): string {
@@ -68,7 +68,10 @@ function section(result: DrillResult): string {
   return [
     head,
     chart(result),
-    injectionList(result),
+    `<ol>${each(
+      'li',
+      result.injections.map(({ atMs, what }) => `+${seconds(atMs)} ${what}`),
+    )}</ol>`,
     verdictTable(result),
     ...result.report.linearizability.violations
       .slice(0, VIOLATIONS_SHOWN)
@@ -81,7 +84,7 @@ function section(result: DrillResult): string {
 function chart(result: FinishedDrill): string {
   const spanMs = Math.max(1, result.tookMs);
   const bucketMs = spanMs / BUCKETS;
-  const counts = Array.from({ length: BUCKETS }, () => 0);
+  const counts = Array<number>(BUCKETS).fill(0);
   for (const { outcome, end } of result.history.operations) {
     const bucket = outcome === 'ok' && end !== null ? Math.floor(end / bucketMs) : -1;
     if (bucket >= 0 && bucket < BUCKETS) counts[bucket] = (counts[bucket] ?? 0) + 1;
@@ -95,7 +98,7 @@ function chart(result: FinishedDrill): string {
   const marks = result.injections.map(({ atMs, what }, index) => {
     const x = round((atMs / spanMs) * WIDTH);
     return (
-      `<g><title>${escapeHtml(`${index + 1}: ${at(atMs)} ${what}`)}</title>` +
+      `<g><title>${escapeHtml(`${index + 1}: +${seconds(atMs)} ${what}`)}</title>` +
       `<line x1="${x}" x2="${x}" y1="${AXIS_HEIGHT - 4}" y2="${CHART_HEIGHT}" stroke="#b3261e" stroke-dasharray="3 2"/>` +
       `<text x="${x}" y="11" text-anchor="middle">${index + 1}</text></g>`
     );
@@ -110,39 +113,34 @@ function chart(result: FinishedDrill): string {
   ].join('');
 }
 
-function injectionList({ injections }: FinishedDrill): string {
-  const items = injections.map(({ atMs, what }) => `<li>${escapeHtml(`${at(atMs)} ${what}`)}</li>`);
-  return `<ol>${items.join('')}</ol>`;
-}
-
 function verdictTable(result: FinishedDrill): string {
   const { report, data, longestGap, stateHash, checks } = result;
   const { linearizability } = report;
-  const rows: [string, string][] = [
+  const rows: Line[] = [
     [
       'operations',
       `${report.operations} tried: ${report.acknowledged} acknowledged, ${report.failed} refused, ${report.unknown} unknown`,
     ],
-    ['longest time without a success', `${Math.round(longestGap.ms)} ms, from ${at(longestGap.atMs)}`],
+    ['longest time without a success', `${Math.round(longestGap.ms)} ms, from +${seconds(longestGap.atMs)}`],
     ['linearizable', `${linearizability.verdict}, ${linearizability.keys} keys`],
     ['lost writes', String(report.lost.count)],
     ['repeated operations', String(report.repeated.count + data.repeated)],
     ['revisions that do not fit', String(report.revisions.count)],
-    ...dataLines(data),
+    ...dataLines(result),
     ['state hash of all replicas', stateHash ?? 'they differ, or not all could be asked'],
-    ...checks.map(({ name, ok, detail }): [string, string] => [name, `${ok ? 'yes' : 'NO'}: ${detail}`]),
+    ...checks.map(({ name, ok, detail }): Line => [name, `${ok ? 'yes' : 'NO'}: ${detail}`]),
   ];
-  const cells = rows.map(
-    ([name, text]) => `<tr><td>${escapeHtml(name)}</td><td>${escapeHtml(text)}</td></tr>`,
-  );
-  return `<table>${cells.join('')}</table>`;
+  return `<table>${rows.map((row) => `<tr>${each('td', row)}</tr>`).join('')}</table>`;
 }
 
 function findingList(result: FinishedDrill): string {
-  const findings = findingsOf(result);
-  if (findings.length === 0) return '';
-  const items = findings.slice(0, FINDINGS_SHOWN).map((finding) => `<li>${escapeHtml(finding)}</li>`);
-  return `<h3>What else is wrong</h3><ul>${items.join('')}</ul>`;
+  const findings = findingsOf(result).slice(0, FINDINGS_SHOWN);
+  return findings.length === 0 ? '' : `<h3>What else is wrong</h3><ul>${each('li', findings)}</ul>`;
+}
+
+/** Puts each text into an element of its own. */
+function each(tag: string, texts: readonly (string | number)[]): string {
+  return texts.map((text) => `<${tag}>${escapeHtml(String(text))}</${tag}>`).join('');
 }
 
 function round(value: number): number {

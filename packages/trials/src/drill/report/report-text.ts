@@ -1,8 +1,9 @@
 /** Formats the result of a drill for people. Pure. */
 import { violationLines } from '@kvd/checker';
 import { styleText } from 'node:util';
-import { dataLines } from '../model/report.js';
-import { type DrillResult, findingsOf, type FinishedDrill } from './result.js';
+import { number, seconds } from '../../words.js';
+import { ACCOUNT_KEYS, BANK_TOTAL } from '../load/workload.js';
+import { type DrillResult, findingsOf, type FinishedDrill, isFine } from './result.js';
 
 const INJECTIONS_SHOWN = 12;
 const FINDINGS_SHOWN = 5;
@@ -10,6 +11,7 @@ const VIOLATION_LINES_SHOWN = 24;
 const LABEL_WIDTH = 14;
 /** Longer lines are cut. The HTML report and the history have all of them. */
 const LINE_CHARACTERS_MAX = 300;
+const COLOURS = { passed: 'green', failed: 'red', skipped: 'yellow' } as const;
 
 /** `colour` is for terminals. */
 export function resultText(result: DrillResult, colour: boolean): string {
@@ -29,55 +31,74 @@ export function summaryText(results: readonly DrillResult[]): string {
   return `${count('passed')} drills passed, ${count('failed')} failed, ${count('skipped')} skipped`;
 }
 
-/** Formats a time since the load began, as in `+1.2 s`. */
-export function at(ms: number): string {
-  return `+${(ms / 1000).toFixed(1)} s`;
-}
+/** A label and a text. */
+export type Line = readonly [string, string];
 
-export function seconds(ms: number): string {
-  return `${(ms / 1000).toFixed(1)} s`;
-}
-
-function lines(result: FinishedDrill): [string, string][] {
-  const { report, data, longestGap } = result;
-  const { operations, acknowledged, failed, unknown, linearizability } = report;
-  const told: [string, string][] = [
+function lines(result: FinishedDrill): Line[] {
+  const { report, data, longestGap, history, checks, scratch } = result;
+  const { operations, acknowledged, failed, unknown, linearizability, lost, repeated, revisions } = report;
+  const violation = linearizability.violations.slice(0, 1).flatMap((first) => violationLines(history, first));
+  const injections = result.injections.map(({ atMs, what }) => `+${seconds(atMs)}  ${what}`);
+  return [
     [
       'operations',
       `${number(operations)} tried: ${number(acknowledged)} acknowledged, ${number(failed)} refused, ${number(unknown)} unknown`,
     ],
     [
       'longest break',
-      `${Math.round(longestGap.ms)} ms without a success of anybody, at ${at(longestGap.atMs)}`,
+      `${Math.round(longestGap.ms)} ms without a success of anybody, at +${seconds(longestGap.atMs)}`,
     ],
-    ...labelled('injected', injectionLines(result)),
+    ...labelled('injected', shortened(injections, INJECTIONS_SHOWN, '… and')),
     ['linearizable', linearizableText(result)],
+    ...labelled('', shortened(violation, VIOLATION_LINES_SHOWN, '…')),
+    [
+      'exactly once',
+      `lost ${lost.count}, repeated ${repeated.count + data.repeated}, revisions ${revisions.count === 0 ? 'in order' : `wrong in ${revisions.count} places`}`,
+    ],
+    ...dataLines(result),
+    ...labelled('wrong', findingsOf(result).slice(0, FINDINGS_SHOWN)),
+    ...checks.map(({ ok, name, detail }): Line => [ok ? 'ok' : 'NOT OK', `${name}: ${detail}`]),
+    ...labelled(
+      'kept',
+      scratch === null ? [] : [`logs, data and the history (for kvctl check) are in ${scratch}`],
+    ),
   ];
-  for (const violation of linearizability.violations.slice(0, 1)) {
-    const all = violationLines(result.history, violation);
-    const more = all.length - VIOLATION_LINES_SHOWN;
-    told.push(...labelled('', more > 0 ? [...all.slice(0, VIOLATION_LINES_SHOWN), `… ${more} more`] : all));
-  }
-  const wrong = report.revisions.count;
-  told.push([
-    'exactly once',
-    `lost ${report.lost.count}, repeated ${report.repeated.count + data.repeated}, revisions ${wrong === 0 ? 'in order' : `wrong in ${wrong} places`}`,
-  ]);
-  told.push(...dataLines(data));
-  const findings = findingsOf(result).slice(0, FINDINGS_SHOWN);
-  told.push(...labelled('wrong', findings));
-  for (const check of result.checks) {
-    told.push([check.ok ? 'ok' : 'NOT OK', `${check.name}: ${check.detail}`]);
-  }
-  if (result.scratch !== null)
-    told.push(['kept', `logs, data and the history (for kvctl check) are in ${result.scratch}`]);
-  return told;
 }
 
-function injectionLines({ injections }: FinishedDrill): string[] {
-  const shownLines = injections.slice(0, INJECTIONS_SHOWN).map(({ atMs, what }) => `${at(atMs)}  ${what}`);
-  const more = injections.length - shownLines.length;
-  return more > 0 ? [...shownLines, `… and ${more} more`] : shownLines;
+/** The verdict on transactions and watchers. */
+export function dataLines({ data }: FinishedDrill): Line[] {
+  const { bank, counter, watchers, revision } = data;
+  // Opening the accounts is the first revision.
+  if (revision === 0 || !data.isJudged) return [['transactions', 'NOT JUDGED: the history cannot be read']];
+  const moves = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
+  const asked = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
+    unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were done`;
+  return [
+    [
+      'bank',
+      `${isFine(data, 'bank') ? '' : 'WRONG: not always '}${number(BANK_TOTAL)} on ${ACCOUNT_KEYS.length} accounts: ` +
+        `${number(bank.transfers)} transfers, ${number(bank.conflicts)} in conflict${asked(bank)}; ` +
+        `added up after each, and in ${number(bank.audits)} scans`,
+    ],
+    [
+      'counter',
+      `${isFine(data, 'counter') ? '' : 'WRONG: '}counted to ${number(counter.value)}: ` +
+        `${number(counter.acknowledged)} acknowledged${asked(counter)}` +
+        (counter.open === 0 ? '' : `, ${counter.open} cannot be told`),
+    ],
+    [
+      'watchers',
+      isFine(data, 'watchers')
+        ? `all ${watchers.length} saw the ${number(revision)} revisions of the history, in order, once; ` +
+          `went on ${moves} times after a break`
+        : 'WRONG: not all of them saw what the history says',
+    ],
+  ];
+}
+
+/** The first `count` texts, and how many more there are. */
+function shortened(texts: readonly string[], count: number, before: string): readonly string[] {
+  return texts.length > count ? [...texts.slice(0, count), `${before} ${texts.length - count} more`] : texts;
 }
 
 function linearizableText({ report }: FinishedDrill): string {
@@ -88,7 +109,7 @@ function linearizableText({ report }: FinishedDrill): string {
 }
 
 /** Puts the label before the first line only. */
-function labelled(label: string, texts: readonly string[]): [string, string][] {
+function labelled(label: string, texts: readonly string[]): Line[] {
   return texts.map((text, index) => [index === 0 ? label : '', text]);
 }
 
@@ -96,13 +117,7 @@ function clipped(text: string): string {
   return text.length <= LINE_CHARACTERS_MAX ? text : `${text.slice(0, LINE_CHARACTERS_MAX)}…`;
 }
 
-function number(count: number): string {
-  return count.toLocaleString('en');
-}
-
 function painted(verdict: DrillResult['verdict'], colour: boolean): string {
   const text = verdict.toUpperCase();
-  if (!colour) return text;
-  const format = verdict === 'passed' ? 'green' : verdict === 'failed' ? 'red' : 'yellow';
-  return styleText(format, text, { validateStream: false });
+  return colour ? styleText(COLOURS[verdict], text, { validateStream: false }) : text;
 }

@@ -1,7 +1,21 @@
 /** Defines the result of a drill: everything that was measured and checked, and the verdict. */
 import type { History, HistoryReport } from '@kvd/checker';
-import type { DataReport } from '../model/report.js';
-import type { Check, Injection } from '../stage.js';
+import type { DataReport, Finding } from '../judge/data-judge.js';
+
+/** Something that the drill did to the cluster. */
+export interface Injection {
+  /** Milliseconds since the load began. */
+  readonly atMs: number;
+  readonly what: string;
+}
+
+/** Something that must hold, and whether it did. */
+export interface Check {
+  readonly name: string;
+  readonly ok: boolean;
+  /** What was found, for people. */
+  readonly detail: string;
+}
 
 export interface DrillSetting {
   readonly name: string;
@@ -91,6 +105,6 @@ export function findingsOf({ report, data }: FinishedDrill): string[] {
 }
 
 /** Null when it could not be judged. */
-function isFine(data: DataReport, about: DataReport['findings'][number]['about']): boolean | null {
+export function isFine(data: DataReport, about: Finding['about']): boolean | null {
   return data.isJudged ? data.findings.every((finding) => finding.about !== about) : null;
 }

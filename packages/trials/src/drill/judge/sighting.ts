@@ -2,6 +2,8 @@
  * Keeps the events that a watcher or a reader of the history saw, and finds where two such sequences differ.
  * Pure.
  */
+import type { WatchEvent } from '@kvd/client';
+import { crc32 } from 'node:zlib';
 
 /** An event from any source. */
 export interface SeenEvent {
@@ -22,13 +24,10 @@ export class Sighting {
   readonly revisions: number[] = [];
   readonly prints: number[] = [];
 
-  add(event: SeenEvent): void {
-    this.revisions.push(event.modRevision);
-    this.prints.push(printOf(event));
-  }
-
-  get size(): number {
-    return this.revisions.length;
+  add({ type, key, value, createRevision, modRevision, version }: SeenEvent): void {
+    this.revisions.push(modRevision);
+    // A checksum is enough to find differences, as nobody here tries to deceive.
+    this.prints.push(crc32(`${type} ${createRevision} ${version} ${key.length} ${key}${value}`));
   }
 
   /** The revision of the last event, or 0. */
@@ -51,8 +50,7 @@ export function difference(
     const expected = upTo(history.revisions[index], through);
     const got = upTo(seen.revisions[index], through);
     if (expected === undefined && got === undefined) return null;
-    const before = index === 0 ? 0 : (seen.revisions[index - 1] ?? 0);
-    const after = `after revision ${before}`;
+    const after = `after revision ${seen.revisions[index - 1] ?? 0}`;
     if (got === undefined)
       return `${after} it saw nothing more; the history goes on with ${describe(index)}, revision ${expected}`;
     if (expected === undefined || got < expected)
@@ -68,14 +66,8 @@ function upTo(revision: number | undefined, through: number): number | undefined
   return revision !== undefined && revision <= through ? revision : undefined;
 }
 
-const FNV_BASIS = 0x811c9dc5;
-const FNV_PRIME = 0x01000193;
-
-/** Hashes an event with FNV-1a. That is enough to find differences, as nobody here tries to deceive. */
-function printOf({ type, key, value, createRevision, version }: SeenEvent): number {
-  const text = `${type} ${createRevision} ${version} ${key.length} ${key}${value}`;
-  let hash = FNV_BASIS;
-  for (let index = 0; index < text.length; index++)
-    hash = Math.imul(hash ^ text.charCodeAt(index), FNV_PRIME);
-  return hash;
+/** Converts an event of a watch or of the history. */
+export function seen(event: WatchEvent): SeenEvent {
+  const { type, createRevision, modRevision, version } = event;
+  return { type, key: event.keyText(), value: event.text(), createRevision, modRevision, version };
 }

@@ -1,0 +1,95 @@
+/** Drills on processes: kill -9 of one replica, of two or of all, restarts in good order, and a paused leader. */
+import { type DrillRow, rounds } from '../drill.js';
+
+/** kvd ends within 5 s of SIGTERM. The rest is for a busy machine. */
+const STOP_MS_MAX = 7_000;
+
+export const PROCESSES: readonly DrillRow[] = [
+  {
+    name: 'crash-acceptor',
+    about: 'kill -9 of a replica that does not lead, then restart it: nobody should notice',
+    inflict: rounds(async (stage) => {
+      const victim = stage.pickOne(await stage.leader());
+      await stage.kill(victim);
+      await stage.pause(300, 900);
+      await stage.startAgain(victim);
+      await stage.pause(100, 500);
+    }),
+  },
+  {
+    name: 'crash-leader',
+    about: 'kill -9 of the leader, then restart it once another one leads: the others elect one and go on',
+    inflict: rounds(async (stage) => {
+      const victim = await stage.leader();
+      await stage.kill(victim);
+      const next = await stage.leader();
+      stage.check('another one leads', next !== victim, `replica ${next} after replica ${victim}`);
+      await stage.pause(300, 900);
+      await stage.startAgain(victim);
+      await stage.pause(200, 600);
+    }),
+  },
+  {
+    name: 'crash-two-of-five',
+    about: 'kill -9 of any two replicas at once, then restart them: five survive the loss of two',
+    replicasMin: 5,
+    inflict: rounds(async (stage) => {
+      const victims = stage.pick(2);
+      await stage.kill(...victims);
+      await stage.leader();
+      await stage.pause(300, 900);
+      await stage.startAgain(...victims);
+      await stage.pause(100, 500);
+    }),
+  },
+  {
+    name: 'crash-all',
+    about:
+      'kill -9 of all replicas at once, then restart them: acknowledged writes are on disk (a power cut would also lose ' +
+      'what the operating system had not written; the simulator tests that)',
+    mayStall: true,
+    inflict: rounds(async (stage) => {
+      await stage.pause(500, 1_200);
+      await stage.kill(...stage.ids);
+      await stage.pause(50, 200);
+      await stage.startAgain(...stage.ids);
+      await stage.pause(500, 1_000);
+    }),
+  },
+  {
+    name: 'rolling-restart',
+    about:
+      'SIGTERM to one replica after the other; each is restarted and ready before the next, as in an upgrade',
+    inflict: rounds(async (stage) => {
+      for (const id of stage.ids) {
+        const fromMs = stage.now;
+        stage.inject(`replica ${id} asked to stop`);
+        await stage.cluster.stop(id);
+        const tookMs = stage.msSince(fromMs);
+        const how = stage.cluster.ending(id);
+        stage.check(
+          'replicas stop in order',
+          how === 'exit 0' && tookMs <= STOP_MS_MAX,
+          `replica ${id}: ${how} after ${tookMs} ms`,
+        );
+        await stage.startAgain(id);
+        await stage.pause(100, 200);
+      }
+    }),
+  },
+  {
+    name: 'pause-leader',
+    about: 'SIGSTOP to the leader until another one leads, then SIGCONT: it must not answer with old data',
+    inflict: rounds(async (stage) => {
+      const victim = await stage.leader();
+      stage.inject(`replica ${victim}, the leader, paused`);
+      stage.cluster.pause(victim);
+      await stage.leader();
+      await stage.pause(500, 1_500);
+      stage.inject(`replica ${victim} goes on`);
+      stage.cluster.resume(victim);
+      await stage.ready(victim);
+      await stage.pause(200, 700);
+    }),
+  },
+];

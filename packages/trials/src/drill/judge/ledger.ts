@@ -1,0 +1,119 @@
+/**
+ * Records what clients were told about transfers, the counter and scans, for the judge. At the end it asks
+ * the cluster about unknown outcomes (`kv.outcome`), which also prevents that they are done later.
+ */
+import type { Completion } from '@kvd/checker';
+import type { OperationName, OperationOutcome } from '@kvd/client';
+import type { Transfer, TxnCall } from '../load/workload.js';
+
+export interface Failure {
+  readonly outcome: 'fail' | 'unknown';
+  readonly error: string;
+  /** The name by which the cluster can be asked about it. */
+  readonly name?: OperationName | undefined;
+}
+
+interface TxnDone {
+  readonly revision: number;
+  /** False when a compare failed and nothing was done. */
+  readonly succeeded: boolean;
+  /** The result of its first addition, if that is known. */
+  readonly sum?: string | undefined;
+}
+
+export type TxnCompletion = (TxnDone & { readonly outcome: 'ok' }) | Failure;
+
+export interface AuditTold {
+  /** 0 for a scan of the present. */
+  readonly revision: number;
+  /** The highest revision that any client knew when the scan began. */
+  readonly floor: number;
+  readonly balances: ReadonlyMap<string, string>;
+}
+
+/** The transactions of one kind. */
+class Book<Told> {
+  /** Those that were done, by revision. */
+  readonly done = new Map<number, Told>();
+  /** The number of unknown outcomes, how many of them turned out to be done, and how many are still unknown. */
+  unknown = 0;
+  unknownDone = 0;
+  open = 0;
+}
+
+export class Ledger {
+  readonly books = { transfer: new Book<Transfer>(), add: new Book<TxnDone>() };
+  readonly audits: AuditTold[] = [];
+  /** The revisions of transfers, in the order of their acknowledgement. */
+  readonly known: number[] = [];
+  conflicts = 0;
+  refused = 0;
+  /** The highest revision of an acknowledged transaction. */
+  highest = 0;
+  /** What was found to be wrong so far. */
+  readonly findings: string[] = [];
+  /** The transactions with an unknown outcome that the cluster can be asked about. */
+  private readonly unsettled = new Map<OperationName, TxnCall>();
+
+  /** Records a transaction. `floor` was `highest` when it began, so its revision must be above that. */
+  noteTxn(call: TxnCall, completion: TxnCompletion, floor = 0): void {
+    if (completion.outcome === 'ok') {
+      if (!this.noteDone(call, completion)) return;
+      const { revision } = completion;
+      if (revision <= floor)
+        this.findings.push(
+          `a transaction that began after revision ${floor} was acknowledged took ${revision}`,
+        );
+      this.highest = Math.max(this.highest, revision);
+    } else if (completion.outcome === 'fail') this.refused += 1;
+    else {
+      const book = this.books[call.op];
+      book.unknown += 1;
+      book.open += 1;
+      if (completion.name !== undefined) this.unsettled.set(completion.name, call);
+    }
+  }
+
+  /** Records a scan of the accounts, or its refusal if it should have been possible. */
+  noteAudit(revision: number, read: Completion, floor: number): void {
+    if (read.outcome === 'ok')
+      this.audits.push({
+        revision,
+        floor,
+        balances: new Map(read.entries?.map(({ key, value }) => [key, value])),
+      });
+    else if (/KVD_COMPACTED|KVD_FUTURE_REVISION/.test(read.error ?? ''))
+      this.findings.push(`a scan of the accounts at revision ${revision} was refused: ${read.error}`);
+  }
+
+  /** Asks what became of unknown transactions. Where `ask` throws, the outcome stays unknown. */
+  async settle(ask: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
+    await Promise.allSettled(
+      [...this.unsettled].map(async ([name, call]) => {
+        const book = this.books[call.op];
+        const outcome = await ask(name);
+        if (outcome.status === 'applied' && outcome.result.type === 'txn') {
+          if (this.noteDone(call, outcome.result)) book.unknownDone += 1;
+        } else if (outcome.status !== 'never') return;
+        book.open -= 1;
+      }),
+    );
+  }
+
+  /** Returns false when the transaction met a conflict and did nothing. */
+  private noteDone(call: TxnCall, told: TxnDone): boolean {
+    const { revision, succeeded } = told;
+    if (!succeeded) {
+      this.conflicts += 1;
+      return false;
+    }
+    if (this.books[call.op].done.has(revision))
+      this.findings.push(`two transactions were told that they took revision ${revision}`);
+    if (call.op === 'add') this.books.add.done.set(revision, told);
+    else {
+      this.books.transfer.done.set(revision, call);
+      this.known.push(revision);
+    }
+    return true;
+  }
+}

@@ -1,0 +1,15 @@
+/** How drills and benches write things for people. */
+
+/** As in `1,200`. */
+export function number(value: number): string {
+  return value.toLocaleString('en');
+}
+
+/** As in `1.2 s`. */
+export function seconds(ms: number): string {
+  return `${(ms / 1000).toFixed(1)} s`;
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
