@@ -3,22 +3,8 @@
  * them afterwards.
  */
 import type { KvdClient } from '@kvd/client';
-import { randomBytes } from 'node:crypto';
-import { NotBegun, seededRandom } from '@kvd/trials';
-import {
-  benchFields,
-  type BenchSetting,
-  benchText,
-  KeySpace,
-  loadRecords,
-  measure,
-  Meter,
-  Progress,
-  removeEntries,
-  removeRecords,
-  type Target,
-  Values,
-} from '@kvd/trials/bench';
+import { NotBegun } from '@kvd/trials';
+import { Bench, benchFields, benchText, type Target } from '@kvd/trials/bench';
 import type { Context } from '../context.js';
 import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
 import { askReplicas, textOf } from '../replicas.js';
@@ -33,93 +19,44 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
     stop.end();
     throw error;
   });
-  // Each run has its own prefix, so that it disturbs no other run and no keys under bench/.
-  const keys = new KeySpace(`bench/${randomBytes(4).toString('hex')}/`, setting.keys);
-  const progress = new Progress();
-  let exitCode: ExitCode = EXIT.done;
-  let removed = true;
+  const run = new Bench(setting, clients, stop.signal);
+  const {
+    keys: { prefix },
+    meter,
+  } = run;
+  let exitCode: ExitCode | undefined;
   try {
-    exitCode = await loadAndMeasure(context, setting, clients, keys, progress, stop);
+    await run.load();
+    if (stop.by !== null) context.out.note('kvctl: interrupted before anything was measured');
+    else {
+      const target = await targetOf(context);
+      const measured = await run.measure(context.timeoutMs);
+      const facts = {
+        ...measured,
+        target,
+        consistency: context.consistency,
+        prefix,
+        interrupted: stop.by !== null,
+      };
+      await context.out.result(benchFields(setting, facts, meter), benchText(setting, facts, meter));
+    }
+    if (stop.by !== null) exitCode = stop.exitCode;
   } catch (error) {
     throw error instanceof NotBegun ? unavailable(error.message) : error;
   } finally {
     // From here on Ctrl-C ends kvctl at once.
     stop.end();
-    progress.end();
-    if (!setting.keep) removed = await remove(context, setting, clients, keys, progress);
+    if (!setting.keep)
+      await run.remove().catch((error: unknown) => {
+        const { code, message } = describeError(error);
+        context.out.note(
+          `kvctl: not all keys were removed (${code}: ${message}); do it with: kvctl del --prefix ${prefix}`,
+        );
+        exitCode = EXIT.unavailable;
+      });
     await Promise.all(clients.map((client) => client.close()));
   }
-  return removed ? exitCode : EXIT.unavailable;
-}
-
-async function loadAndMeasure(
-  context: Context,
-  setting: BenchSetting,
-  clients: readonly KvdClient[],
-  keys: KeySpace,
-  progress: Progress,
-  stop: Stop,
-): Promise<ExitCode> {
-  const values = new Values(seededRandom(setting.seed + 1), setting.valueBytes);
-  const meter = new Meter();
-  const { timeoutMs, consistency } = context;
-  await load(setting, clients, keys, values, progress, stop.signal);
-  if (stop.by !== null) {
-    context.out.note('kvctl: interrupted before anything was measured');
-    return stop.exitCode;
-  }
-  const target = await targetOf(context);
-  const scene = { setting, clients, keys, values, meter, progress, stop: stop.signal, timeoutMs };
-  const ended = await measure(scene);
-  const facts = { ...ended, target, consistency, prefix: keys.prefix, interrupted: stop.by !== null };
-  await context.out.result(benchFields(setting, facts, meter), benchText(setting, facts, meter));
-  if (stop.by !== null) return stop.exitCode;
-  return meter.figures().count > 0 ? EXIT.done : EXIT.negative;
-}
-
-async function load(
-  { keys: total }: BenchSetting,
-  clients: readonly KvdClient[],
-  keys: KeySpace,
-  values: Values,
-  progress: Progress,
-  stop: AbortSignal,
-): Promise<void> {
-  let loaded = 0;
-  const done = (): number => loaded;
-  progress.begin({ name: 'loading', total, done, operations: done, failures: () => 0 });
-  await loadRecords(clients, keys, values, stop, () => loaded++);
-  progress.end();
-}
-
-/** Removes the keys. Returns false, with a message, when some may be left. */
-async function remove(
-  context: Context,
-  { workload }: BenchSetting,
-  clients: readonly KvdClient[],
-  keys: KeySpace,
-  progress: Progress,
-): Promise<boolean> {
-  const [client] = clients;
-  if (client === undefined) return true;
-  let removed = 0;
-  const done = (): number => removed;
-  progress.begin({ name: 'removing', total: keys.end, done, operations: done, failures: () => 0 });
-  try {
-    await removeRecords(client, keys, (count) => {
-      removed += count;
-    });
-    if (workload.mix.append !== undefined) await removeEntries(client);
-    return true;
-  } catch (error) {
-    const { code, message } = describeError(error);
-    context.out.note(
-      `kvctl: not all keys were removed (${code}: ${message}); do it with: kvctl del --prefix ${keys.prefix}`,
-    );
-    return false;
-  } finally {
-    progress.end();
-  }
+  return exitCode ?? (meter.figures().count > 0 ? EXIT.done : EXIT.negative);
 }
 
 async function connectAll(context: Context, count: number): Promise<readonly KvdClient[]> {

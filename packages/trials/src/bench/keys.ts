@@ -8,8 +8,9 @@ export type Distribution = 'uniform' | 'zipfian' | 'latest';
 
 export class KeySpace {
   /** One above the highest number that may exist. */
-  private endsAt: number;
-  private present: number;
+  end: number;
+  /** All keys below this number exist. */
+  count: number;
   /** Keys that exist while an earlier one does not yet. */
   private readonly ahead = new Set<number>();
 
@@ -17,26 +18,17 @@ export class KeySpace {
     readonly prefix: string,
     readonly loaded: number,
   ) {
-    this.endsAt = loaded;
-    this.present = loaded;
+    this.end = loaded;
+    this.count = loaded;
   }
 
   name(number: number): string {
     return this.prefix + String(number).padStart(DIGITS, '0');
   }
 
-  /** All keys below this number exist. */
-  get count(): number {
-    return this.present;
-  }
-
-  get end(): number {
-    return this.endsAt;
-  }
-
   /** Returns the number for the next insert. */
   insert(): number {
-    return this.endsAt++;
+    return this.end++;
   }
 
   /**
@@ -45,7 +37,7 @@ export class KeySpace {
    */
   inserted(number: number): void {
     this.ahead.add(number);
-    while (this.ahead.delete(this.present)) this.present++;
+    while (this.ahead.delete(this.count)) this.count++;
   }
 }
 

@@ -4,10 +4,12 @@
  */
 import { compare, type KvdClient, op } from '@kvd/client';
 import { type KeySpace, keyChoice } from './keys.js';
-import { JOURNAL } from './records.js';
 import type { Values } from './values.js';
+import type { Watchers } from './watchers.js';
 import type { Asked, Workload } from './workloads.js';
 
+/** The journal that the workload `append` writes to. */
+export const JOURNAL = 'bench';
 /** As in YCSB, a scan reads 1 to 100 entries; each number is equally likely. */
 const SCAN_ENTRIES_MAX = 100;
 
@@ -15,75 +17,56 @@ const SCAN_ENTRIES_MAX = 100;
  * Resolves with undefined when a key is missing that should exist. `startMs` is when the operation began, or
  * should have.
  */
-export type Operation = (client: KvdClient, startMs: number) => Promise<unknown>;
-export type Operations = Readonly<Record<Asked, Operation>>;
+type Operation = (client: KvdClient, startMs: number) => Promise<unknown>;
 
 export function makeOperations(
   workload: Workload,
   keys: KeySpace,
   values: Values,
   random: () => number,
-): Operations {
+  watchers: Watchers,
+): Readonly<Record<Asked, Operation>> {
   const choose = keyChoice(workload.distribution, keys, random);
   const key = (): string => keys.name(choose());
+  /** A put whose value says when it began, so that watchers can measure the delay. */
+  const announce: Operation = async (client, startMs) => {
+    watchers.expect((await client.put(key(), values.stamped(startMs))).revision);
+    return true;
+  };
   return {
-    put: (client) => client.put(key(), values.next()),
+    put: workload.name === 'watch' ? announce : (client) => client.put(key(), values.next()),
     get: (client) => client.get(key()),
     append: (client) => client.journal(JOURNAL).append(values.next()),
-    txn: (client) => {
-      const [one, other] = twoDifferent(choose, keys);
-      return putBoth(client, one, other, values);
+    txn: async (client) => {
+      const one = choose();
+      const other = choose();
+      // A transaction may change a key only once.
+      const both = [keys.name(one), keys.name(other === one ? (one + 1) % keys.count : other)];
+      const { succeeded } = await client.transact({
+        compares: both.map((name) => compare.exists(name)),
+        success: both.map((name) => op.put(name, values.next())),
+        failure: [],
+      });
+      return succeeded || undefined;
     },
-    insert: (client) => insert(client, keys, values),
-    scan: (client) => scan(client, keys, key(), 1 + Math.floor(random() * SCAN_ENTRIES_MAX)),
-    'read-modify-write': (client) => readModifyWrite(client, key(), values),
+    insert: (client) => {
+      const number = keys.insert();
+      return client.put(keys.name(number), values.next()).finally(() => keys.inserted(number));
+    },
+    scan: async (client) => {
+      let last: unknown;
+      for await (last of client.scan({
+        prefix: keys.prefix,
+        from: key(),
+        limit: 1 + Math.floor(random() * SCAN_ENTRIES_MAX),
+      }));
+      return last;
+    },
+    'read-modify-write': async (client) => {
+      const name = key();
+      const entry = await client.get(name);
+      await client.put(name, values.next());
+      return entry;
+    },
   };
-}
-
-function twoDifferent(choose: () => number, keys: KeySpace): [string, string] {
-  const one = choose();
-  const other = choose();
-  // A transaction may change a key only once.
-  return [keys.name(one), keys.name(other === one ? (one + 1) % keys.count : other)];
-}
-
-async function putBoth(
-  client: KvdClient,
-  one: string,
-  other: string,
-  values: Values,
-): Promise<true | undefined> {
-  const { succeeded } = await client.transact({
-    compares: [compare.exists(one), compare.exists(other)],
-    success: [op.put(one, values.next()), op.put(other, values.next())],
-    failure: [],
-  });
-  return succeeded ? true : undefined;
-}
-
-async function insert(client: KvdClient, keys: KeySpace, values: Values): Promise<unknown> {
-  const number = keys.insert();
-  try {
-    return await client.put(keys.name(number), values.next());
-  } finally {
-    keys.inserted(number);
-  }
-}
-
-async function scan(
-  client: KvdClient,
-  { prefix }: KeySpace,
-  from: string,
-  limit: number,
-): Promise<number | undefined> {
-  let entries = 0;
-  for await (const entry of client.scan({ prefix, from, limit }))
-    entries += entry.keyBytes.length > 0 ? 1 : 0;
-  return entries === 0 ? undefined : entries;
-}
-
-async function readModifyWrite(client: KvdClient, key: string, values: Values): Promise<unknown> {
-  const entry = await client.get(key);
-  await client.put(key, values.next());
-  return entry;
 }

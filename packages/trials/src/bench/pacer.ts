@@ -14,7 +14,7 @@ export interface Bounds {
   readonly count: number;
 }
 
-export interface Pacer {
+interface Pacer {
   /** Returns the moment from which the latency of the next operation counts. Null: there is none. */
   take(): number | null | Promise<number | null>;
   /** No operation begins after this. */
@@ -54,7 +54,7 @@ export class ClosedLoop implements Pacer {
  * (Coordinated omission; wrk2 and the intended latencies of YCSB do the same.)
  */
 export class OpenLoop implements Pacer {
-  private readonly intervalMs: number;
+  readonly intervalMs: number;
   /** The number of the next operation. */
   private next = 0;
   /** Operations left after the warm-up. */

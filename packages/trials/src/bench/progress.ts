@@ -1,5 +1,6 @@
 /** Shows a progress bar for each phase of a run. Shows nothing when stderr is no terminal. */
 import { SingleBar } from 'cli-progress';
+import { number } from '../words.js';
 
 const UPDATE_MS = 200;
 
@@ -8,9 +9,9 @@ export interface Phase {
   readonly name: string;
   readonly total: number;
   readonly done: () => number;
-  /** The count that the rate is computed from. */
-  readonly operations: () => number;
-  readonly failures: () => number;
+  /** The count that the rate is computed from. Absent: `done`. */
+  readonly operations?: () => number;
+  readonly failures?: () => number;
 }
 
 export class Progress {
@@ -19,10 +20,9 @@ export class Progress {
 
   constructor(private readonly stderr: NodeJS.WriteStream = process.stderr) {}
 
-  begin(phase: Phase): void {
+  begin({ name, total, done, operations = done, failures }: Phase): void {
     this.end();
     if (!this.stderr.isTTY) return;
-    const { name, total } = phase;
     const bar = new SingleBar({
       stream: this.stderr,
       format: `{name} [{bar}] {percentage}% {rate} a second{errors}`,
@@ -30,14 +30,13 @@ export class Progress {
       hideCursor: true,
     });
     bar.start(total, 0, { name, rate: 0, errors: '' });
-    let before = { operations: phase.operations(), ms: performance.now() };
+    let before = { operations: operations(), ms: performance.now() };
     this.timer = setInterval(() => {
-      const now = { operations: phase.operations(), ms: performance.now() };
+      const now = { operations: operations(), ms: performance.now() };
       const rate = Math.round(((now.operations - before.operations) * 1000) / (now.ms - before.ms));
       before = now;
-      const failures = phase.failures();
-      const errors = failures === 0 ? '' : `, ${failures.toLocaleString('en')} errors`;
-      bar.update(Math.min(total, phase.done()), { rate: rate.toLocaleString('en'), errors });
+      const errors = failures?.() ? `, ${number(failures())} errors` : '';
+      bar.update(Math.min(total, done()), { rate: number(rate), errors });
     }, UPDATE_MS);
     this.bar = bar;
   }

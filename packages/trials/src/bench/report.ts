@@ -1,5 +1,6 @@
 /** Formats the result of a run as JSON and as text. Pure. */
 import Table from 'cli-table3';
+import { number, seconds } from '../words.js';
 import type { Figures, Meter } from './meter.js';
 import type { BenchSetting, Kind } from './workloads.js';
 
@@ -14,12 +15,16 @@ export interface Target {
 }
 
 /** What is known about a run besides its measurements. */
-export interface RunFacts {
+export interface RunFacts extends Measured {
   readonly target: Target;
   readonly consistency: string;
   /** The prefix of its keys. */
   readonly prefix: string;
   readonly interrupted: boolean;
+}
+
+/** What a measurement found besides the figures of its meter. */
+export interface Measured {
   /** In an open loop: operations that were due and did not begin. */
   readonly skipped: number;
   /** Operations under way when the run was interrupted. */
@@ -76,9 +81,8 @@ export function benchText(setting: BenchSetting, facts: RunFacts, meter: Meter):
     }; latencies in ms${setting.rate === null ? '' : ', from when an operation was due'}`,
     figuresTable(meter),
   ];
-  for (const [code, failed] of Object.entries(meter.figures().errors))
-    lines.push(`${code}: ${number(failed)}`);
-  const { absent } = meter.figures();
+  const { errors, absent } = meter.figures();
+  for (const [code, failed] of Object.entries(errors)) lines.push(`${code}: ${number(failed)}`);
   if (absent > 0) lines.push(`${plural(absent, 'operation')} did not find the key`);
   if (facts.skipped > 0)
     lines.push(`${number(facts.skipped)} operations were due and did not begin: the rate was too high`);
@@ -140,14 +144,6 @@ function headKinds(meter: Meter): readonly Kind[] {
   return meter.kinds.includes('event') ? ['event'] : meter.kinds;
 }
 
-function number(value: number): string {
-  return value.toLocaleString('en');
-}
-
 function plural(count: number, what: string): string {
   return `${number(count)} ${what}${count === 1 ? '' : 's'}`;
-}
-
-function seconds(ms: number): string {
-  return `${(ms / 1000).toFixed(1)} s`;
 }

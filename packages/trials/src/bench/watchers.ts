@@ -8,42 +8,38 @@ import { stampOf } from './values.js';
 export class Watchers {
   /** The last revision that each watcher has seen. */
   private readonly seen: number[] = [];
-  private readonly watches: Watch[] = [];
+  private watches: readonly Watch[] = [];
   private acknowledged = 0;
   private wake: () => void = () => undefined;
 
+  constructor(private readonly meter: Meter) {}
+
   /**
-   * Resolves once the cluster has begun every watch, or when `stop` fires.
+   * Resolves once the cluster has begun `count` watches, or when `stop` fires.
    *
    * @throws NotBegun when that takes longer than `timeoutMs`; KvdError when it refuses one
    */
-  static async open(
+  async open(
     clients: readonly KvdClient[],
     prefix: string,
     count: number,
-    meter: Meter,
     stop: AbortSignal,
     timeoutMs: number,
-  ): Promise<Watchers> {
-    const watchers = new Watchers(meter);
-    const late = AbortSignal.timeout(timeoutMs);
-    const opened = Array.from({ length: count }, (_, index) => {
-      const watch = clients[index % clients.length]?.watch({ prefix });
-      if (watch === undefined) return Promise.resolve(0);
-      watchers.watches.push(watch);
-      void watchers.read(watch, index);
+  ): Promise<void> {
+    this.watches = Array.from({ length: count }, (_, index) =>
+      (clients[index % clients.length] as KvdClient).watch({ prefix }),
+    );
+    const opened = this.watches.map((watch, index) => {
+      void this.read(watch, index);
       return watch.started;
     });
-    let isOpen = false;
-    const all = Promise.all(opened).then(() => {
-      isOpen = true;
-    });
-    await Promise.race([all, fired(AbortSignal.any([stop, late]))]);
-    if (!isOpen && !stop.aborted) throw new NotBegun(`not all watches began within ${timeoutMs} ms`);
-    return watchers;
+    const all = await Promise.race([
+      Promise.all(opened),
+      fired(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)])),
+    ]);
+    if (all === undefined && !stop.aborted)
+      throw new NotBegun(`not all watches began within ${timeoutMs} ms`);
   }
-
-  private constructor(private readonly meter: Meter) {}
 
   /** Notes an acknowledged put, whose revision every watcher must see. */
   expect(revision: number): void {
@@ -82,6 +78,6 @@ export class Watchers {
   }
 }
 
-async function fired(signal: AbortSignal): Promise<void> {
+export async function fired(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort');
 }

@@ -27,23 +27,7 @@ const RECORD_BYTES = 1_000;
 const simple = { distribution: 'uniform', valueBytes: VALUE_BYTES } as const;
 const ycsb = { distribution: 'zipfian', valueBytes: RECORD_BYTES } as const;
 
-export const WORKLOAD_NAMES = [
-  'put',
-  'get',
-  'mixed',
-  'append',
-  'txn',
-  'watch',
-  'ycsb-a',
-  'ycsb-b',
-  'ycsb-c',
-  'ycsb-d',
-  'ycsb-e',
-  'ycsb-f',
-] as const;
-export type WorkloadName = (typeof WORKLOAD_NAMES)[number];
-
-const WORKLOADS: Readonly<Record<WorkloadName, Omit<Workload, 'name'>>> = {
+const WORKLOADS = {
   put: { about: 'puts', mix: { put: 1 }, ...simple },
   get: { about: 'gets', mix: { get: 1 }, ...simple },
   mixed: { about: 'puts and gets; --reads sets the share of gets', mix: { put: 0.5, get: 0.5 }, ...simple },
@@ -73,7 +57,10 @@ const WORKLOADS: Readonly<Record<WorkloadName, Omit<Workload, 'name'>>> = {
     mix: { get: 0.5, 'read-modify-write': 0.5 },
     ...ycsb,
   },
-};
+} as const;
+
+export type WorkloadName = keyof typeof WORKLOADS;
+export const WORKLOAD_NAMES = Object.keys(WORKLOADS) as readonly WorkloadName[];
 
 /** `reads` is the share of gets in `mixed`. */
 export function workloadOf(name: WorkloadName, reads: number | undefined): Workload {

@@ -1,0 +1,160 @@
+/** One run of a bench: loads its keys, warms up and measures, and removes the keys again. */
+import type { KvdClient } from '@kvd/client';
+import { randomBytes } from 'node:crypto';
+import { setImmediate, setTimeout } from 'node:timers/promises';
+import { seededRandom } from '../random.js';
+import { KeySpace } from './keys.js';
+import { Meter } from './meter.js';
+import { Metronome } from './metronome.js';
+import { JOURNAL, makeOperations } from './operations.js';
+import { ClosedLoop, OpenLoop } from './pacer.js';
+import { Progress } from './progress.js';
+import type { Measured } from './report.js';
+import { Values } from './values.js';
+import { fired, Watchers } from './watchers.js';
+import { type BenchSetting, mixer } from './workloads.js';
+
+const LOADING_MAX = 1_024;
+const LOADING_BYTES_MAX = 16 * 1024 * 1024;
+/** Time for the metronome's thread to start. */
+const BEGIN_MS = 100;
+/** After an interruption it waits only this long for operations under way. */
+const DRAIN_AFTER_STOP_MS = 1_000;
+/** Keys that are deleted at once. Replicas answer nobody else while they apply the deletion. */
+const DELETED_AT_ONCE = 1_000;
+
+export class Bench {
+  readonly keys: KeySpace;
+  readonly meter = new Meter();
+  private readonly values: Values;
+  private readonly progress = new Progress();
+
+  /** Loading and measuring end early when `stop` fires. */
+  constructor(
+    private readonly setting: BenchSetting,
+    private readonly clients: readonly KvdClient[],
+    private readonly stop: AbortSignal,
+  ) {
+    // Each run has its own prefix, so that it disturbs no other run and no keys under bench/.
+    this.keys = new KeySpace(`bench/${randomBytes(4).toString('hex')}/`, setting.keys);
+    this.values = new Values(seededRandom(setting.seed + 1), setting.valueBytes);
+  }
+
+  /** Stores every key. @throws KvdError of the first put that failed */
+  async load(): Promise<void> {
+    const { keys, values, stop, progress } = this;
+    let next = 0;
+    let loaded = 0;
+    const failures: unknown[] = [];
+    progress.begin({ name: 'loading', total: keys.loaded, done: () => loaded });
+    await this.inLanes(
+      Math.min(LOADING_MAX, Math.ceil(LOADING_BYTES_MAX / (values.bytes + 1))),
+      async (client) => {
+        while (next < keys.loaded && failures.length === 0 && !stop.aborted)
+          await client.put(keys.name(next++), values.next()).then(
+            () => loaded++,
+            (error) => failures.push(error),
+          );
+      },
+    );
+    progress.end();
+    if (failures.length > 0) throw failures[0];
+  }
+
+  /** `timeoutMs` is the time for watchers to begin, and to catch up at the end. */
+  async measure(timeoutMs: number): Promise<Measured> {
+    const { setting, clients, keys, values, meter, progress, stop } = this;
+    const { workload, rate, count } = setting;
+    const now = (): number => performance.now();
+    const random = seededRandom(setting.seed);
+    const watchers = new Watchers(meter);
+    await watchers.open(clients, keys.prefix, setting.watchers, stop, timeoutMs);
+    const operations = makeOperations(workload, keys, values, random, watchers);
+    const next = mixer(workload.mix, random);
+
+    const beginMs = now() + (rate === null ? 0 : BEGIN_MS);
+    const measureMs = beginMs + setting.warmUpMs;
+    const endMs = measureMs + setting.durationMs;
+    const bounds = { beginMs, measureMs, endMs, count };
+    const pacer = rate === null ? new ClosedLoop(bounds, now) : new OpenLoop(bounds, rate, now);
+    const metronome =
+      pacer instanceof OpenLoop ? new Metronome(beginMs, pacer.intervalMs, () => pacer.tick()) : null;
+    meter.open(measureMs, endMs);
+    progress.begin({
+      name: 'measuring',
+      ...(Number.isFinite(endMs)
+        ? { total: Math.round(endMs - beginMs), done: () => Math.round(now() - beginMs) }
+        : { total: count, done: () => meter.figures().count }),
+      operations: () => meter.ended,
+      failures: () => meter.failures,
+    });
+
+    let unfinished = setting.inFlight;
+    const lanes = this.inLanes(unfinished, async (client) => {
+      for (;;) {
+        const given = pacer.take();
+        const startMs = given instanceof Promise ? await given : given;
+        if (startMs === null) break;
+        const kind = next();
+        try {
+          const result = await operations[kind](client, startMs);
+          meter.succeeded(kind, startMs, now(), result !== undefined);
+        } catch (error) {
+          meter.failed(kind, startMs, error);
+          // The client may refuse an operation at once, without sending it. Other work must get a turn.
+          await setImmediate();
+        }
+      }
+      unfinished--;
+    });
+    const interrupted = fired(stop).then(() => {
+      pacer.stop();
+      meter.close(now());
+      return setTimeout(DRAIN_AFTER_STOP_MS, undefined, { ref: false });
+    });
+
+    const cpuMs = now();
+    const cpuBefore = process.cpuUsage();
+    try {
+      await Promise.race([lanes, interrupted]);
+      meter.close(now());
+      const { user, system } = process.cpuUsage(cpuBefore);
+      const clientCpu = (user + system) / 1000 / (now() - cpuMs);
+      await watchers.end(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)]));
+      return { skipped: pacer.skipped, unfinished, watchersBehind: watchers.behind, clientCpu };
+    } finally {
+      progress.end();
+      await metronome?.stop();
+    }
+  }
+
+  /** Deletes the keys of the run, also those that it inserted. @throws KvdError */
+  async remove(): Promise<void> {
+    const { keys, progress, setting } = this;
+    const client = this.clients[0] as KvdClient;
+    let from = 0;
+    progress.begin({ name: 'removing', total: keys.end, done: () => from });
+    try {
+      for (; from < keys.end; from += DELETED_AT_ONCE)
+        await client.deleteRange({
+          from: keys.name(from),
+          to: keys.name(Math.min(keys.end, from + DELETED_AT_ONCE)),
+        });
+      if (setting.workload.mix.append === undefined) return;
+      // The journal stays, without entries: it is the same for all runs.
+      const journal = client.journal(JOURNAL);
+      const { first, last } = await journal.bounds();
+      if (first <= last) await journal.trim({ before: last + 1 });
+    } finally {
+      progress.end();
+    }
+  }
+
+  /** Runs `lane` so many times at once. The lanes share the connections. */
+  private inLanes(count: number, lane: (client: KvdClient) => Promise<void>): Promise<unknown> {
+    const { clients } = this;
+    return Promise.all(
+      Array.from({ length: count }, (_, index) => lane(clients[index % clients.length] as KvdClient)),
+    );
+  }
+}
