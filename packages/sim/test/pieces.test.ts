@@ -238,11 +238,11 @@ test('a failing run is shrunk to the faults and operations that it needs', async
     const needed = [3, 17].every((at) => part.faults.some(({ atMs }) => atMs === at));
     return Promise.resolve(outcomeOf(part, needed && part.operations.some(({ atMs }) => atMs === 30)));
   };
-  const { selection, runs } = await shrink(plan, await run(plan), run, { runsMax: 1000 });
+  const { selection, runs } = await shrink(plan, await run(plan), run, 1000);
   t.strictSame(selection, { faults: [3, 17], operations: [30] });
   t.equal((await run(select(plan, selection))).violation?.rule, 'made-up');
   t.ok(runs < 200, `${runs} runs`);
-  const limited = await shrink(plan, await run(plan), run, { runsMax: 5 });
+  const limited = await shrink(plan, await run(plan), run, 5);
   t.equal(limited.runs, 5, 'it gives up in time');
 });
 
@@ -253,7 +253,7 @@ test('shrinking does not accept another failure', async (t) => {
       ...outcomeOf(part, true),
       violation: safety(part.operations.length > 5 ? 'first' : 'second', ''),
     });
-  const { outcome, selection } = await shrink(plan, await run(plan), run, { runsMax: 500 });
+  const { outcome, selection } = await shrink(plan, await run(plan), run, 500);
   t.equal(outcome.violation?.rule, 'first');
   t.equal(selection.operations?.length, 6);
 });

@@ -2,8 +2,11 @@
  * Runs many seeds in one or several threads and collects what failed. Of N threads, each runs every Nth seed,
  * so the seeds that run do not depend on how fast the threads are.
  */
-import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads';
+import { once } from 'node:events';
+import { parentPort, Worker, workerData } from 'node:worker_threads';
+import type { Violation } from '../judges/violation.js';
 import { planOf } from '../scenarios/index.js';
+import { times } from '../run/random.js';
 import { simulate } from '../run/world.js';
 
 export interface SeedRange {
@@ -19,11 +22,7 @@ export interface SeedResult {
   readonly replicas: number;
   /** When the run ended, in virtual time. */
   readonly atMs: number;
-  readonly violation: {
-    readonly kind: 'safety' | 'liveness';
-    readonly rule: string;
-    readonly message: string;
-  } | null;
+  readonly violation: Pick<Violation, 'kind' | 'rule' | 'message'> | null;
 }
 
 interface Share {
@@ -38,28 +37,15 @@ export async function runSeeds(
   jobs: number,
   onResult: (result: SeedResult) => boolean,
 ): Promise<void> {
-  if (jobs === 1) {
-    await runShare({ range, offset: 0, step: 1 }, onResult);
-    return;
-  }
-  const workers: Worker[] = [];
-  const stop = (): void => {
-    for (const worker of workers) void worker.terminate();
-  };
-  await Promise.all(
-    Array.from({ length: jobs }, (_, offset) => {
-      const share: Share = { range, offset, step: jobs };
-      const worker = new Worker(new URL(import.meta.url), { workerData: share });
-      workers.push(worker);
-      return new Promise<void>((resolve, reject) => {
-        worker.on('message', (result: SeedResult) => {
-          if (!onResult(result)) stop();
-        });
-        worker.on('error', reject);
-        worker.on('exit', () => resolve());
-      });
-    }),
+  if (jobs === 1) return runShare({ range, offset: 0, step: 1 }, onResult);
+  const workers = times(
+    jobs,
+    (offset) => new Worker(new URL(import.meta.url), { workerData: { range, offset, step: jobs } }),
   );
+  const onMessage = (result: SeedResult): void => {
+    if (!onResult(result)) for (const worker of workers) void worker.terminate();
+  };
+  await Promise.all(workers.map((worker) => once(worker.on('message', onMessage), 'exit')));
 }
 
 async function runShare(
@@ -74,10 +60,9 @@ async function runShare(
   }
 }
 
-if (!isMainThread && parentPort !== null) {
-  const port = parentPort;
+if (parentPort !== null) {
   await runShare(workerData as Share, (result) => {
-    port.postMessage(result);
+    parentPort?.postMessage(result);
     return true;
   });
 }

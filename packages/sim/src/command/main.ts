@@ -5,7 +5,7 @@
 import { writeFile } from 'node:fs/promises';
 import { runSeeds, type SeedResult } from './campaign.js';
 import { formatIndices, parseOptions, type SimOptions, UsageError, USAGE } from './options.js';
-import { EVERYTHING, type Plan, select, type Selection } from '../plan/plan.js';
+import { type Plan, select, type Selection } from '../plan/plan.js';
 import { planOf, SCENARIOS } from '../scenarios/index.js';
 import { shrink } from './shrink.js';
 import { simulate } from '../run/world.js';
@@ -36,7 +36,7 @@ export async function main(args: readonly string[], run: Run = simulate): Promis
     return EXIT.ok;
   }
   if (options.list) {
-    for (const { name, title } of SCENARIOS) process.stdout.write(`${name.padEnd(24)} ${title}\n`);
+    for (const { name, title } of SCENARIOS) print(`${name.padEnd(24)} ${title}`);
     return EXIT.ok;
   }
   return options.seeds === 1 ? runOne(options, run) : runMany(options);
@@ -48,20 +48,17 @@ async function runOne(options: SimOptions, run: Run): Promise<number> {
   const plan = select(whole, selection);
   const records = traceFile !== null;
   const outcome = await run(plan, { trace, records });
-  if (trace) {
-    for (const line of outcome.trace) process.stdout.write(`${line}\n`);
-    process.stdout.write('\n');
-  }
-  process.stdout.write(`${describeOutcome(outcome)}\n`);
+  if (trace) for (const line of [...outcome.trace, '']) print(line);
+  print(describeOutcome(outcome));
   if (records) await writeRecording(traceFile, outcome);
   if (outcome.violation === null) return EXIT.ok;
-  const wantsAll = selection.faults === EVERYTHING.faults && selection.operations === EVERYTHING.operations;
+  const wantsAll = selection.faults === null && selection.operations === null;
   if (options.shrink && wantsAll) {
     const smaller = await tellShrunk(options, whole, outcome, run);
     // There is less to look at, and it breaks the same rule.
     if (records) await writeRecording(traceFile, await run(select(whole, smaller), { records }));
   }
-  return outcome.violation.kind === 'safety' ? EXIT.safety : EXIT.liveness;
+  return EXIT[outcome.violation.kind];
 }
 
 async function runMany(options: SimOptions): Promise<number> {
@@ -74,7 +71,7 @@ async function runMany(options: SimOptions): Promise<number> {
       failed.push(result);
       progress.clear();
       const { kind, rule, message } = result.violation;
-      process.stdout.write(`seed ${result.seed}: ${kind}, ${rule}: ${message}\n`);
+      print(`seed ${result.seed}: ${kind}, ${rule}: ${message}`);
     }
     return true;
   });
@@ -82,13 +79,11 @@ async function runMany(options: SimOptions): Promise<number> {
   failed.sort((a, b) => a.seed - b.seed);
   for (const { seed } of failed.slice(0, options.shrink ? TOLD_MAX : 0)) {
     const plan = planOf(seed, replicas, scenario);
-    process.stdout.write('\n');
-    await tellShrunk({ ...options, seed }, plan, await simulate(plan), simulate);
+    print('');
+    await tellShrunk(options, plan, await simulate(plan), simulate);
   }
   const unsafe = failed.filter(({ violation }) => violation?.kind === 'safety').length;
-  process.stdout.write(
-    `${count} seeds from ${from}: ${unsafe} unsafe, ${failed.length - unsafe} did not come round\n`,
-  );
+  print(`${count} seeds from ${from}: ${unsafe} unsafe, ${failed.length - unsafe} did not come round`);
   if (unsafe > 0) return EXIT.safety;
   return failed.length > 0 ? EXIT.liveness : EXIT.ok;
 }
@@ -101,25 +96,20 @@ async function writeRecording(file: string, { recording = [] }: Outcome): Promis
 /** Prints a smaller run that fails in the same way, and the command that replays it. Returns its parts. */
 async function tellShrunk(options: SimOptions, plan: Plan, outcome: Outcome, run: Run): Promise<Selection> {
   process.stderr.write(`shrinking seed ${plan.seed} …\n`);
-  const { selection, runs, outcome: small } = await shrink(plan, outcome, run, { runsMax: SHRINK_RUNS_MAX });
-  const faults = selection.faults ?? [];
-  const operations = selection.operations ?? [];
-  const lines = [
+  const { selection, runs, outcome: small } = await shrink(plan, outcome, run, SHRINK_RUNS_MAX);
+  const { faults, operations } = selection;
+  print(
     `seed ${plan.seed}, ${plan.replicas} replicas: ${faults.length} of ${plan.faults.length} faults and ` +
       `${operations.length} of ${plan.operations.length} operations are enough (${runs} runs)`,
-    ...faults.map((i) => `  fault ${i}: ${JSON.stringify(plan.faults[i])}`),
-    `  ${small.violation?.kind}, ${small.violation?.rule}: ${small.violation?.message}`,
-    `replay: ${replayCommand(options, plan.seed)} --faults ${formatIndices(faults)} --operations ${formatIndices(operations)} --trace`,
-  ];
-  process.stdout.write(`${lines.join('\n')}\n`);
+  );
+  for (const i of faults) print(`  fault ${i}: ${JSON.stringify(plan.faults[i])}`);
+  print(`  ${small.violation?.kind}, ${small.violation?.rule}: ${small.violation?.message}`);
+  const { scenario, replicas } = options;
+  const given = (scenario ? ` --scenario ${scenario}` : '') + (replicas ? ` --replicas ${replicas}` : '');
+  print(
+    `replay: bin/kvd-sim --seed ${plan.seed}${given} --faults ${formatIndices(faults)} --operations ${formatIndices(operations)} --trace`,
+  );
   return selection;
-}
-
-function replayCommand({ scenario, replicas }: SimOptions, seed: number): string {
-  const words = ['bin/kvd-sim', '--seed', String(seed)];
-  if (scenario !== null) words.push('--scenario', scenario);
-  if (replicas !== null) words.push('--replicas', String(replicas));
-  return words.join(' ');
 }
 
 function describeOutcome({ plan, violation, atMs, digest, events, slots, operations }: Outcome): string {
@@ -130,4 +120,8 @@ function describeOutcome({ plan, violation, atMs, digest, events, slots, operati
   if (violation === null) return `${head}\nnothing wrong`;
   const stack = violation.cause instanceof Error ? `\n${violation.cause.stack}` : '';
   return `${head}\n${violation.kind}, ${violation.rule}: ${violation.message}${stack}`;
+}
+
+function print(line: string): void {
+  process.stdout.write(`${line}\n`);
 }

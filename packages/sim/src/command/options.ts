@@ -1,6 +1,7 @@
 /** The command line of kvd-sim. Unknown options are errors. */
 import { parseArgs } from 'node:util';
 import { SCENARIOS, scenarioNamed } from '../scenarios/index.js';
+import { times } from '../run/random.js';
 import type { Selection } from '../plan/plan.js';
 
 export interface SimOptions {
@@ -52,63 +53,63 @@ const SEED_MAX = Number.MAX_SAFE_INTEGER;
 /** @throws UsageError */
 export function parseOptions(args: readonly string[]): SimOptions {
   const values = parse(args);
-  const scenario = values.scenario ?? null;
+  const {
+    seed,
+    seeds,
+    scenario = null,
+    faults,
+    operations,
+    help = false,
+    list = false,
+    trace = false,
+  } = values;
+  const traceFile = values['trace-file'] ?? null;
   if (scenario !== null && scenarioNamed(scenario) === undefined) {
     throw new UsageError(
       `there is no scenario "${scenario}"; there are ${SCENARIOS.map(({ name }) => name).join(', ')}`,
     );
   }
-  if (values.seed !== undefined && values.seeds !== undefined)
+  if (seed !== undefined && seeds !== undefined)
     throw new UsageError('use either --seed or --seeds, not both');
-  const help = values.help === true;
-  const list = values.list === true;
-  if (!help && !list && values.seed === undefined && values.seeds === undefined)
+  if (!help && !list && seed === undefined && seeds === undefined)
     throw new UsageError('--seed N or --seeds COUNT is needed');
-  if (values.seeds !== undefined && isAboutOne(values))
+  if (seeds !== undefined && (trace || (faults ?? operations ?? traceFile) !== null))
     throw new UsageError('--trace, --trace-file, --faults and --operations work with --seed only');
-  const single = values.seed !== undefined;
   return {
-    seed: whole(single ? '--seed' : '--from', single ? values.seed : values.from, 0, SEED_MAX) ?? 1,
-    seeds: whole('--seeds', values.seeds, 1, SEED_MAX) ?? 1,
+    seed: whole('--seed', seed, 0, SEED_MAX) ?? whole('--from', values.from, 0, SEED_MAX) ?? 1,
+    seeds: whole('--seeds', seeds, 1, SEED_MAX) ?? 1,
     replicas: whole('--replicas', values.replicas, 1, REPLICAS_MAX),
     scenario,
     jobs: whole('--jobs', values.jobs, 1, JOBS_MAX) ?? 1,
-    trace: values.trace === true,
-    traceFile: values['trace-file'] ?? null,
-    shrink: values['no-shrink'] !== true,
-    selection: {
-      faults: indices('--faults', values.faults),
-      operations: indices('--operations', values.operations),
-    },
+    trace,
+    traceFile,
+    shrink: !values['no-shrink'],
+    selection: { faults: indices('--faults', faults), operations: indices('--operations', operations) },
     list,
     help,
   };
 }
 
-function isAboutOne(values: ReturnType<typeof parse>): boolean {
-  return [values.faults, values.operations, values.trace, values['trace-file']].some(
-    (value) => value !== undefined,
-  );
-}
+const TEXT = { type: 'string' } as const;
+const FLAG = { type: 'boolean' } as const;
 
 function parse(args: readonly string[]) {
   try {
     return parseArgs({
       args: [...args],
-      strict: true,
       options: {
-        seed: { type: 'string' },
-        seeds: { type: 'string' },
-        from: { type: 'string' },
-        replicas: { type: 'string' },
-        scenario: { type: 'string' },
-        jobs: { type: 'string' },
-        trace: { type: 'boolean' },
-        'trace-file': { type: 'string' },
-        faults: { type: 'string' },
-        operations: { type: 'string' },
-        'no-shrink': { type: 'boolean' },
-        list: { type: 'boolean' },
+        seed: TEXT,
+        seeds: TEXT,
+        from: TEXT,
+        replicas: TEXT,
+        scenario: TEXT,
+        jobs: TEXT,
+        trace: FLAG,
+        'trace-file': TEXT,
+        faults: TEXT,
+        operations: TEXT,
+        'no-shrink': FLAG,
+        list: FLAG,
         help: { type: 'boolean', short: 'h' },
       },
     }).values;
@@ -135,19 +136,13 @@ function indices(name: string, text: string | undefined): number[] | null {
     const first = Number(match[1]);
     const last = Number(match[2] ?? match[1]);
     if (last < first) throw new UsageError(`${name}: ${piece} goes backwards`);
-    return Array.from({ length: last - first + 1 }, (_, i) => first + i);
+    return times(last - first + 1, (i) => first + i);
   });
 }
 
 /** Writes a list of numbers as `indices` reads it. */
 export function formatIndices(list: readonly number[]): string {
-  if (list.length === 0) return 'none';
-  const pieces: string[] = [];
-  for (let i = 0; i < list.length; ) {
-    let end = i;
-    while (end + 1 < list.length && list[end + 1] === (list[end] as number) + 1) end += 1;
-    pieces.push(end === i ? `${list[i]}` : `${list[i]}-${list[end]}`);
-    i = end + 1;
-  }
-  return pieces.join(',');
+  const firsts = list.filter((number) => !list.includes(number - 1));
+  const lasts = list.filter((number) => !list.includes(number + 1));
+  return firsts.map((first, i) => (first === lasts[i] ? first : `${first}-${lasts[i]}`)).join(',') || 'none';
 }

@@ -1,5 +1,4 @@
 /** Shows how far a campaign is: as a bar on a terminal, elsewhere as a line now and then. */
-import { performance } from 'node:perf_hooks';
 
 const BAR_WIDTH = 30;
 const TERMINAL_EVERY_MS = 100;

@@ -3,68 +3,40 @@
  * rest still fails in the same way. (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing
  * Input)
  */
-import type { Plan, Selection } from '../plan/plan.js';
-import { select } from '../plan/plan.js';
+import { type Plan, select } from '../plan/plan.js';
 import type { Outcome } from '../run/outcome.js';
 
 export interface Shrunk {
-  readonly selection: Selection;
+  /** The faults and operations that are enough, by index. */
+  readonly selection: Readonly<Record<'faults' | 'operations', readonly number[]>>;
   readonly outcome: Outcome;
   /** Number of runs that it took. */
   readonly runs: number;
 }
 
-export interface ShrinkLimits {
-  readonly runsMax: number;
-}
-
-type Run = (plan: Plan) => Promise<Outcome>;
-
 /** `failed` is the outcome of the whole plan. */
 export async function shrink(
   plan: Plan,
   failed: Outcome,
-  run: Run,
-  { runsMax }: ShrinkLimits,
+  run: (plan: Plan) => Promise<Outcome>,
+  runsMax: number,
 ): Promise<Shrunk> {
-  let best: { faults: number[]; operations: number[]; outcome: Outcome } = {
-    faults: plan.faults.map((_, i) => i),
-    operations: plan.operations.map((_, i) => i),
-    outcome: failed,
-  };
+  let selection = { faults: [...plan.faults.keys()], operations: [...plan.operations.keys()] };
+  let outcome = failed;
   let runs = 0;
-  const attempt = async (faults: number[], operations: number[]): Promise<boolean> => {
-    if (runs >= runsMax) return false;
-    runs += 1;
-    const outcome = await run(select(plan, { faults, operations }));
-    if (!isSameFailure(outcome, failed)) return false;
-    best = { faults, operations, outcome };
-    return true;
-  };
-  await minimize(best.faults, (faults) => attempt(faults, best.operations));
-  await minimize(best.operations, (operations) => attempt(best.faults, operations));
-  await minimize(best.faults, (faults) => attempt(faults, best.operations));
-  const { faults, operations, outcome } = best;
-  return { selection: { faults, operations }, outcome, runs };
-}
-
-function isSameFailure(a: Outcome, b: Outcome): boolean {
-  return (
-    a.violation !== null && a.violation.kind === b.violation?.kind && a.violation.rule === b.violation.rule
-  );
-}
-
-/** Leaves out parts of the list, large ones first, while `stillFails` is true for the rest. */
-async function minimize(
-  list: readonly number[],
-  stillFails: (rest: number[]) => Promise<boolean>,
-): Promise<void> {
-  let rest = [...list];
-  for (let size = rest.length; size >= 1; size = Math.floor(size / 2)) {
-    for (let from = 0; from < rest.length; ) {
-      const without = [...rest.slice(0, from), ...rest.slice(from + size)];
-      if (await stillFails(without)) rest = without;
-      else from += size;
+  for (const list of ['faults', 'operations', 'faults'] as const) {
+    for (let size = selection[list].length; size >= 1; size = Math.floor(size / 2)) {
+      for (let from = 0; from < selection[list].length && runs < runsMax; runs++) {
+        const smaller = { ...selection, [list]: selection[list].toSpliced(from, size) };
+        const tried = await run(select(plan, smaller));
+        if (
+          tried.violation?.kind === failed.violation?.kind &&
+          tried.violation?.rule === failed.violation?.rule
+        )
+          [selection, outcome] = [smaller, tried];
+        else from += size;
+      }
     }
   }
+  return { selection, outcome, runs };
 }

@@ -1,29 +1,32 @@
 /** What one directory has on disk, and what it told others about it, as the judges recorded it. */
 import type { Ballot, Identity, Incarnation, Slot } from '@kvd/paxos';
 
-export interface DirectoryRecord {
-  readonly identity: Identity;
-  promised: Ballot | null;
+export class DirectoryRecord {
+  promised: Ballot | null = null;
   /** The highest ballot that it sent in a promise or an accepted. */
-  told: Ballot | null;
-  readonly accepted: Map<Slot, Ballot>;
+  told: Ballot | null = null;
+  readonly accepted = new Map<Slot, Ballot>();
   /** Hash of the value that each slot holds, whether it was accepted or fetched as chosen. */
-  readonly content: Map<Slot, string>;
-  chosenThrough: Slot;
+  readonly content = new Map<Slot, string>();
+  chosenThrough: Slot = 0;
   /** Slots of the configurations that its log keeps. */
-  configurations: ReadonlySet<Slot>;
-  cutThrough: Slot;
+  configurations: ReadonlySet<Slot> = new Set();
+  cutThrough: Slot = 0;
   /** The slot through which its state is on disk. */
-  stateThrough: Slot;
+  stateThrough: Slot = 0;
   /**
    * The slot through which it once held everything chosen. Damage to its state does not lower it: that counts
    * as a lost disk.
    */
-  heldThrough: Slot;
+  heldThrough: Slot = 0;
   /** True when it has applied a configuration that names it. */
-  sawItself: boolean;
-  /** The highest slot that any directory knew to be chosen when this one was formatted. */
-  knownAtBirth: Slot;
+  sawItself = false;
+
+  constructor(
+    readonly identity: Identity,
+    /** The highest slot that any directory knew to be chosen when this one was formatted. */
+    readonly knownAtBirth: Slot,
+  ) {}
 }
 
 export class DirectoryRecords {
@@ -32,29 +35,9 @@ export class DirectoryRecords {
   private knownThrough: Slot = 0;
 
   of(identity: Identity): DirectoryRecord {
-    let record = this.records.get(identity.incarnation);
-    if (record === undefined) {
-      record = {
-        identity,
-        promised: null,
-        told: null,
-        accepted: new Map(),
-        content: new Map(),
-        chosenThrough: 0,
-        configurations: new Set(),
-        cutThrough: 0,
-        stateThrough: 0,
-        heldThrough: 0,
-        sawItself: false,
-        knownAtBirth: this.knownThrough,
-      };
-      this.records.set(identity.incarnation, record);
-    }
+    const record = this.records.get(identity.incarnation) ?? new DirectoryRecord(identity, this.knownThrough);
+    this.records.set(identity.incarnation, record);
     return record;
-  }
-
-  get all(): Iterable<DirectoryRecord> {
-    return this.records.values();
   }
 
   noteKnown(through: Slot): void {

@@ -20,25 +20,18 @@ interface RolledBack {
 }
 
 export class Rollbacks {
-  /** For each machine, the highest marker of each incarnation that has reached the process running there. */
-  private readonly heard = new Map<
-    number,
-    { life: number; readonly markers: Map<Incarnation, MarkerNumber> }
-  >();
+  /** The highest marker of each incarnation that has reached each process. */
+  private readonly heard = new Map<string, MarkerNumber>();
   private readonly putBack = new Set<Incarnation>();
   private readonly noticeable: RolledBack[] = [];
 
   /** With `wanted` false nothing is recorded, because the run puts back no directory. */
   constructor(private readonly wanted: boolean) {}
 
-  onFrame({ number, life }: Listener, { incarnation }: Identity, bytes: Uint8Array): void {
+  onFrame(listener: Listener, sender: Identity, bytes: Uint8Array): void {
     if (!this.wanted) return;
-    let known = this.heard.get(number);
-    if (known?.life !== life) this.heard.set(number, (known = { life, markers: new Map() }));
-    const { markers } = known;
-    decodePeerFrame(bytes, ({ marker }) => {
-      markers.set(incarnation, Math.max(marker, markers.get(incarnation) ?? 0));
-    });
+    const name = nameOf(listener, sender);
+    decodePeerFrame(bytes, ({ marker }) => this.heard.set(name, Math.max(marker, this.heard.get(name) ?? 0)));
   }
 
   onPutBack({ incarnation }: Identity): void {
@@ -48,11 +41,7 @@ export class Rollbacks {
   /** A process has started. `running` lists all processes that run. */
   onOpened(identity: Identity, marker: MarkerNumber, running: readonly Listener[]): void {
     if (!this.putBack.delete(identity.incarnation)) return;
-    const markers = running.map(({ number, life }) => {
-      const known = this.heard.get(number);
-      return known?.life === life ? (known.markers.get(identity.incarnation) ?? 0) : 0;
-    });
-    const heard = Math.max(0, ...markers);
+    const heard = Math.max(0, ...running.map((listener) => this.heard.get(nameOf(listener, identity)) ?? 0));
     if (heard > marker) this.noticeable.push({ identity, marker, heard });
   }
 
@@ -74,4 +63,8 @@ export class Rollbacks {
       );
     }
   }
+}
+
+function nameOf({ number, life }: Listener, { incarnation }: Identity): string {
+  return `${number} ${life} ${incarnation}`;
 }

@@ -22,15 +22,6 @@ export function judgeSentFrame(
 ): void {
   if (!ASSERTING.has(bytes[1] ?? 0)) return;
   decodePeerFrame(bytes, ({ message }) => {
-    switch (message.type) {
-      case 'probe':
-      case 'prepare':
-      case 'promise':
-      case 'accepted':
-        guard(() => votes.onSent(identity, life, message));
-        return;
-      default:
-        return;
-    }
+    guard(() => votes.onSent(identity, life, message));
   });
 }

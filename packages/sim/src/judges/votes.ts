@@ -13,14 +13,13 @@ import type {
   ConfigurationAt,
   Identity,
   Incarnation,
-  Message,
   Persist,
   RecoveredLog,
   ReplicaId,
   Slot,
   Value,
 } from '@kvd/paxos';
-import { encodeConfigurations } from '@kvd/replica';
+import { encodeConfigurations, type PeerMessage } from '@kvd/replica';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
 import { before, highest, keyOf, show } from './ballots.js';
@@ -132,8 +131,7 @@ export class Votes {
         );
       }
       directory.accepted.set(entry.slot, entry.ballot);
-      if (directory.promised === null || before(directory.promised, entry.ballot))
-        directory.promised = entry.ballot;
+      directory.promised = highest(directory.promised, entry.ballot);
       this.vote(identity, entry.slot, entry.ballot, entry.value, hash);
     }
     if (batch.promised) {
@@ -143,8 +141,7 @@ export class Votes {
           `replica ${identity.replicaId} wrote the promise ${show(batch.promised)} over ${show(directory.promised)}`,
         );
       }
-      if (directory.promised === null || before(directory.promised, batch.promised))
-        directory.promised = batch.promised;
+      directory.promised = highest(directory.promised, batch.promised);
     }
     const cutBefore = directory.cutThrough;
     directory.chosenThrough = Math.max(directory.chosenThrough, batch.chosenThrough ?? 0);
@@ -179,7 +176,7 @@ export class Votes {
    * A message was sent. `life` is the number of the sending process; no two processes may use the same
    * ballot.
    */
-  onSent(identity: Identity, life: number, message: Message): void {
+  onSent(identity: Identity, life: number, message: PeerMessage): void {
     const directory = this.directories.of(identity);
     const who = `replica ${identity.replicaId}`;
     switch (message.type) {
@@ -211,7 +208,6 @@ export class Votes {
         this.usesBallot(identity, life, message.ballot);
         return;
       default:
-        return;
     }
   }
 

@@ -1,5 +1,4 @@
-import type { Lesson } from './lesson.js';
-import { said } from './story.js';
+import { type Lesson, said } from './story.js';
 
 export const DUEL: Lesson = {
   name: 'duel',
@@ -8,8 +7,6 @@ export const DUEL: Lesson = {
   seed: 1,
   play: async (story) => {
     const stage = await story.open();
-    const promised = (id: number, ballot: string): boolean =>
-      stage.told.some((step) => step.type === 'promised' && step.replica === id && step.ballot === ballot);
     story.tell(
       (f) => said`${f.leads(1)}.`,
       'A ballot is the number of an attempt to lead. Behind the dot is the replica whose attempt it is, so no two have the same. Everybody has promised this one: they accept nothing at a lower ballot.',
@@ -23,14 +20,14 @@ export const DUEL: Lesson = {
     );
 
     stage.stand(2);
-    await stage.until('replica 3 promises', () => promised(3, '2.2'));
+    await stage.until('replica 3 promises', () => stage.saw({ type: 'promised', replica: 3, ballot: '2.2' }));
     story.tell(
       (f) => said`${f.stood(2)}, and ${f.promised(3, 2)}.`,
       'Two of three have promised this ballot now: the one who stands for election, and the other. That is a majority.',
     );
 
     stage.stand(3);
-    await stage.until('replica 2 leads', () => stage.leads(2));
+    await stage.elected(2);
     story.tell(
       (f) => said`${f.leads(2)}. But now ${f.stood(3)}.`,
       'Who stands for election with a ballot promises it, too.',
@@ -43,13 +40,18 @@ export const DUEL: Lesson = {
       },
     );
 
-    await stage.until('replica 2 promises', () => promised(2, '3.3') && stage.hasRefused(3, 2));
+    await stage.until(
+      'replica 2 promises',
+      () =>
+        stage.saw({ type: 'promised', replica: 2, ballot: '3.3' }) &&
+        stage.saw({ message: 'nack', from: 3, to: 2 }),
+    );
     story.tell(
       (f) => said`${f.refused(3, 2)}, and ${f.promised(2, 3)}.`,
       'The higher ballot does not win by being higher. It only stops the lower one. To lead takes the promises of a majority, and to get something chosen takes a majority that still accepts it.',
     );
 
-    await stage.until('replica 3 leads', () => stage.leads(3));
+    await stage.elected(3);
     stage.stand(2);
     await stage.until('replica 2 stands again', () => stage.disk(2).promised === '4.2');
     story.tell(
@@ -57,7 +59,7 @@ export const DUEL: Lesson = {
       'This is the same with changed parts: the next entry will be refused, too.',
     );
 
-    await stage.until('replica 2 leads again', () => stage.leads(2));
+    await stage.elected(2);
     story.tell(
       (f) => said`${f.refused(2, 3)}. ${f.promised(3, 2)}, so ${f.leads(2)}.`,
       'This could go on for ever. Nothing wrong would be chosen, but nothing at all would be.',
@@ -71,7 +73,7 @@ export const DUEL: Lesson = {
     );
 
     const green = stage.put(2, 'green');
-    await stage.until('green is done', () => green.answer !== null);
+    await stage.answered(green);
     story.tell(
       (f) => said`${f.waited(3)}, and ${f.leads(2)}. ${f.asked(2, 'green')}, and ${f.isChosen('green')}.`,
       'After an attempt that failed, a replica waits for a random time. So the two do not stay in step. And outside of this lesson, a replica first asks whether the others would let it lead: duels are rare.',

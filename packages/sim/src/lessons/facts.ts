@@ -5,8 +5,7 @@
  * "Since" means since the last moment that the lesson told.
  */
 import { EMPTY } from './shown-disks.js';
-import { REPLICAS } from './lesson-plan.js';
-import type { Stage, Told } from './stage.js';
+import { lastWith, REPLICAS, type Stage, type Told } from './stage.js';
 
 /** Words that were found to be true. */
 export class Fact {
@@ -23,24 +22,21 @@ export class Facts {
   ) {}
 
   leads(id: number): Fact {
-    return this.#fact(
-      this.stage.leads(id),
-      `replica ${id} leads with ballot ${this.stage.disk(id).promised}`,
-    );
+    return fact(this.stage.leads(id), `replica ${id} leads with ballot ${this.stage.disk(id).promised}`);
   }
 
   /** As leads(), for readers who have not heard of ballots yet. */
   isLeader(id: number): Fact {
-    return this.#fact(this.stage.leads(id), `replica ${id} leads`);
+    return fact(this.stage.leads(id), `replica ${id} leads`);
   }
 
   /** For a leader that is cut off, or whose successor leads already. */
   stillLeads(id: number): Fact {
-    return this.#fact(this.stage.leads(id), `replica ${id} still believes that it leads`);
+    return fact(this.stage.leads(id), `replica ${id} still believes that it leads`);
   }
 
   nobodyLeads(): Fact {
-    return this.#fact(
+    return fact(
       REPLICAS.every((id) => !this.stage.leads(id)),
       'nobody leads',
     );
@@ -48,155 +44,147 @@ export class Facts {
 
   /** These replicas have the value on their disks, and no other has. */
   hold(ids: readonly number[], value: string): Fact {
-    const { slot } = this.#find(value);
+    const slot = this.#slotOf(value);
     const holders = REPLICAS.filter((id) => this.stage.disk(id).at(slot)?.value === value);
-    const who = ids.length === REPLICAS.length ? 'all three replicas' : named(ids);
-    const verb = ids.length === 1 ? 'has' : 'have';
-    const only = ids.length === 1 ? 'only ' : '';
-    return this.#fact(same(holders, ids), `${only}${who} ${verb} ${value} on disk, in slot ${slot}`);
+    const some = ids.length === 1 ? `only replica ${ids[0]} has` : `replicas ${ids.join(' and ')} have`;
+    const who = ids.length === REPLICAS.length ? 'all three replicas have' : some;
+    return fact(holders.join() === ids.join(), `${who} ${value} on disk, in slot ${slot}`);
   }
 
   /** No disk has the value any more. */
   isGone(value: string): Fact {
     const isThere = REPLICAS.some((id) => this.stage.disk(id).entries.some((entry) => entry.value === value));
-    return this.#fact(!isThere, `${value} is on no disk any more`);
+    return fact(!isThere, `${value} is on no disk any more`);
   }
 
   logsAreEqual(): Fact {
-    return this.#fact(this.stage.hasEqualLogs, 'all three logs are the same');
+    return fact(this.stage.hasEqualLogs, 'all three logs are the same');
   }
 
   isChosen(value: string): Fact {
-    const { slot } = this.#find(value);
-    return this.#fact(this.stage.disks.chosenIn(slot).includes(value), `${value} is chosen`);
+    const slot = this.#slotOf(value);
+    return fact(this.stage.disks.chosenIn(slot).includes(value), `${value} is chosen`);
   }
 
   isNotChosen(value: string): Fact {
-    const { slot } = this.#find(value);
-    return this.#fact(!this.stage.disks.chosenIn(slot).includes(value), `${value} is not chosen`);
+    const slot = this.#slotOf(value);
+    return fact(!this.stage.disks.chosenIn(slot).includes(value), `${value} is not chosen`);
   }
 
   /** The rule of all rules is broken. */
   hasTwoValues(slot: number): Fact {
     const values = this.stage.disks.chosenIn(slot);
-    return this.#fact(
+    return fact(
       values.length === 2,
       `slot ${slot} has had two chosen values: ${values.map(worded).join(' and ')}`,
     );
   }
 
   asked(id: number, value: string): Fact {
-    const isAsked = this.stage.wishes.some((wish) => wish.value === value && wish.replica === id);
-    return this.#fact(isAsked, `a client asks replica ${id} to store ${value}`);
+    return fact(this.#wish(value)?.replica === id, `a client asks replica ${id} to store ${value}`);
   }
 
   isTold(value: string, answer: 'done' | 'unknown'): Fact {
     const words = { done: `“${value} is stored”`, unknown: `“I do not know whether ${value} is stored”` };
-    return this.#fact(this.#wish(value)?.answer === answer, `the client is told ${words[answer]}`);
+    return fact(this.#wish(value)?.answer === answer, `the client is told ${words[answer]}`);
   }
 
   isToldNothing(value: string): Fact {
-    return this.#fact(this.#wish(value)?.answer === null, `the client who asked for ${value} has no answer`);
+    return fact(this.#wish(value)?.answer === null, `the client who asked for ${value} has no answer`);
   }
 
   isCutOff(id: number): Fact {
     const others = REPLICAS.filter((other) => other !== id);
-    return this.#fact(
+    return fact(
       others.every((other) => this.stage.cuts.has(`${id}-${other}`)),
       `replica ${id} is cut off from the others`,
     );
   }
 
   isCut(a: number, b: number): Fact {
-    return this.#fact(
-      this.stage.cuts.has(`${a}-${b}`),
-      `the link between replica ${a} and replica ${b} is cut`,
-    );
+    return fact(this.stage.cuts.has(`${a}-${b}`), `the link between replica ${a} and replica ${b} is cut`);
   }
 
   isMended(): Fact {
-    return this.#fact(this.stage.cuts.size === 0, 'the network is mended');
+    return fact(this.stage.cuts.size === 0, 'the network is mended');
   }
 
   reach(a: number, b: number): Fact {
-    return this.#fact(!this.stage.cuts.has(`${a}-${b}`), `replica ${a} reaches replica ${b} again`);
+    return fact(!this.stage.cuts.has(`${a}-${b}`), `replica ${a} reaches replica ${b} again`);
   }
 
   died(id: number): Fact {
-    return this.#fact(this.#did(id, 'stopped') && !this.stage.host(id).isUp, `replica ${id} dies`);
+    return fact(
+      this.#last({ type: 'stopped', replica: id }) && !this.stage.host(id).isUp,
+      `replica ${id} dies`,
+    );
   }
 
   /** The replica died before it heard that a majority has the value. */
   neverHeard(id: number, value: string): Fact {
-    const { slot } = this.#find(value);
-    return this.#fact(
-      this.stage.knownThrough(id) < slot,
-      `replica ${id} never hears that a majority has ${value}`,
-    );
+    const slot = this.#slotOf(value);
+    return fact(this.stage.knownThrough(id) < slot, `replica ${id} never hears that a majority has ${value}`);
   }
 
   returned(id: number): Fact {
-    return this.#fact(this.#did(id, 'started') && this.stage.host(id).isUp, `replica ${id} starts again`);
+    return fact(
+      this.#last({ type: 'started', replica: id }) && this.stage.host(id).isUp,
+      `replica ${id} starts again`,
+    );
   }
 
   lostDisk(id: number): Fact {
     const { entries, promised } = this.stage.disk(id);
-    return this.#fact(entries.length === 0 && promised === '', `the disk of replica ${id} is empty`);
+    return fact(entries.length === 0 && promised === '', `the disk of replica ${id} is empty`);
   }
 
   /** The members are written down with the disk that the replica has now. */
   isAdmitted(id: number): Fact {
-    return this.#fact(this.stage.isMember(id), `replica ${id} is admitted with its new disk`);
+    return fact(this.stage.isMember(id), `replica ${id} is admitted with its new disk`);
   }
 
   isNoMember(id: number): Fact {
-    return this.#fact(!this.stage.isMember(id), `the vote of replica ${id} does not count`);
+    return fact(!this.stage.isMember(id), `the vote of replica ${id} does not count`);
   }
 
   stood(id: number): Fact {
-    const ballot = this.#last(id, 'preparing')?.ballot;
-    return this.#fact(ballot !== undefined, `replica ${id} stands for election with ballot ${ballot}`);
+    const ballot = this.#last({ type: 'preparing', replica: id })?.ballot;
+    return fact(ballot, `replica ${id} stands for election with ballot ${ballot}`);
   }
 
   promised(id: number, to: number): Fact {
-    const ballot = this.since.findLast(
-      (each) => each.type === 'promised' && each.replica === id && each.to === to,
-    )?.ballot;
-    return this.#fact(
-      ballot !== undefined,
-      `replica ${id} promises to accept nothing below ballot ${ballot}`,
-    );
+    const ballot = this.#last({ type: 'promised', replica: id, to })?.ballot;
+    return fact(ballot, `replica ${id} promises to accept nothing below ballot ${ballot}`);
   }
 
   /** With its promise, the replica says what it has accepted that may not be chosen. */
   reported(id: number, to: number, value: string): Fact {
-    const { slot } = this.#find(value);
+    const slot = this.#slotOf(value);
     const has = this.stage.disk(id).at(slot)?.value === value && this.stage.knownThrough(id) < slot;
-    const isSaid = this.since.some(
-      (each) => each.message === 'promise' && each.from === id && each.to === to,
-    );
-    return this.#fact(has && isSaid, `replica ${id} says that it has accepted ${value}, in slot ${slot}`);
+    const isSaid = this.#last({ message: 'promise', from: id, to });
+    return fact(has && isSaid, `replica ${id} says that it has accepted ${value}, in slot ${slot}`);
   }
 
   /** The replica gave up, and did not stand for election again. */
   waited(id: number): Fact {
-    return this.#fact(!this.#did(id, 'preparing') && !this.stage.leads(id), `replica ${id} waits`);
+    return fact(
+      !this.#last({ type: 'preparing', replica: id }) && !this.stage.leads(id),
+      `replica ${id} waits`,
+    );
   }
 
   /** The disk of the replica knows less than it promised. */
   forgot(id: number, ballot: string): Fact {
     const { promised } = this.stage.disk(id);
-    const isForgotten = this.stage.told.some(
-      (each) => each.type === 'promised' && each.replica === id && each.ballot === ballot,
-    );
-    return this.#fact(
+    const isForgotten = this.stage.saw({ type: 'promised', replica: id, ballot });
+    return fact(
       isForgotten && promised !== ballot,
       `the disk of replica ${id} says ${promised}, and nothing of ${ballot}`,
     );
   }
 
   remembers(id: number, ballot: string): Fact {
-    return this.#fact(this.stage.disk(id).promised === ballot, `the disk of replica ${id} says ${ballot}`);
+    return fact(this.stage.disk(id).promised === ballot, `the disk of replica ${id} says ${ballot}`);
   }
 
   proposed(id: number, value: string, slot: number): Fact {
@@ -207,7 +195,7 @@ export class Facts {
         each.slot === slot &&
         this.stage.disks.proposedAt(slot, each.ballot ?? '') === value,
     );
-    return this.#fact(isProposed, `replica ${id} proposes ${worded(value)} in slot ${slot}`);
+    return fact(isProposed, `replica ${id} proposes ${worded(value)} in slot ${slot}`);
   }
 
   accepted(id: number, value: string, at: string): Fact {
@@ -218,51 +206,38 @@ export class Facts {
         ballot === at &&
         this.stage.disks.proposedAt(slot, at) === value,
     );
-    return this.#fact(isAccepted, `replica ${id} accepts ${worded(value)} at ballot ${at}`);
+    return fact(isAccepted, `replica ${id} accepts ${worded(value)} at ballot ${at}`);
   }
 
   refused(id: number, from: number): Fact {
-    const isRefused = this.since.some(
-      (each) => each.message === 'nack' && each.from === id && each.to === from,
-    );
-    return this.#fact(isRefused, `replica ${id} refuses what replica ${from} sends`);
+    const isRefused = this.#last({ message: 'nack', from: id, to: from });
+    return fact(isRefused, `replica ${id} refuses what replica ${from} sends`);
   }
 
-  #fact(isTrue: boolean, text: string): Fact {
-    if (!isTrue) throw new FalseClaim(`it is not true that ${text}`);
-    return new Fact(text);
-  }
-
-  #did(id: number, type: string): boolean {
-    return this.#last(id, type) !== undefined;
-  }
-
-  #last(id: number, type: string): Told | undefined {
-    return this.since.findLast((each) => each.type === type && each.replica === id);
+  /** The last step or message since then that has these fields. */
+  #last(fields: Partial<Told>): Told | undefined {
+    return lastWith(this.since, fields);
   }
 
   #wish(value: string) {
     return this.stage.wishes.find((wish) => wish.value === value);
   }
 
-  #find(value: string): { readonly slot: number } {
-    const slots = REPLICAS.flatMap((id) =>
-      this.stage.disk(id).entries.filter((entry) => entry.value === value),
+  #slotOf(value: string): number {
+    const found = REPLICAS.flatMap((id) => this.stage.disk(id).entries).find(
+      (entry) => entry.value === value,
     );
-    const [found] = slots;
     if (found === undefined) throw new FalseClaim(`${value} is on no disk`);
-    return found;
+    return found.slot;
   }
+}
+
+/** @throws FalseClaim unless `evidence` is true, or something that was found */
+function fact(evidence: unknown, text: string): Fact {
+  if (!evidence) throw new FalseClaim(`it is not true that ${text}`);
+  return new Fact(text);
 }
 
 function worded(value: string): string {
   return value === EMPTY ? 'an empty entry' : value;
-}
-
-function named(ids: readonly number[]): string {
-  return `${ids.length === 1 ? 'replica' : 'replicas'} ${ids.join(' and ')}`;
-}
-
-function same(a: readonly number[], b: readonly number[]): boolean {
-  return a.length === b.length && a.every((id) => b.includes(id));
 }

@@ -1,5 +1,4 @@
-import type { Lesson } from './lesson.js';
-import { said } from './story.js';
+import { type Lesson, said } from './story.js';
 
 export const HALF_ACCEPTED: Lesson = {
   name: 'half-accepted',
@@ -27,7 +26,7 @@ export const HALF_ACCEPTED: Lesson = {
     );
 
     const orange = stage.put(3, 'orange');
-    await stage.until('replica 2 promises', () => stage.hasPromised(2, 3));
+    await stage.promises(2, 3);
     story.tell(
       (f) =>
         said`${f.asked(3, 'orange')}. ${f.stood(3)}. ${f.promised(2, 3)}, and ${f.reported(2, 3, 'green')}.`,
@@ -42,13 +41,13 @@ export const HALF_ACCEPTED: Lesson = {
       },
     );
 
-    await stage.until('it proposes', () => stage.disk(3).at(3) !== undefined);
+    await stage.holds(3, 3);
     story.tell(
       (f) => said`${f.leads(3)}. ${f.proposed(3, 'green', 2)}, and then ${f.proposed(3, 'orange', 3)}.`,
       'A new leader is not free where something may be chosen. It proposes the reported value again, at its own ballot. If several were reported for a slot, it takes the one with the highest ballot. So a chosen value stays chosen, whoever leads.',
     );
 
-    await stage.until('orange is done', () => orange.answer !== null);
+    await stage.answered(orange);
     story.tell(
       (f) => said`${f.hold([1, 2, 3], 'green')}. ${f.isChosen('orange')}, and ${f.isTold('orange', 'done')}.`,
     );

@@ -1,5 +1,4 @@
-import type { Lesson } from './lesson.js';
-import { said } from './story.js';
+import { type Lesson, said } from './story.js';
 
 /** Several times what an election takes. */
 const LONG_MS = 4_000;
@@ -13,7 +12,7 @@ export const LOST_DISK: Lesson = {
     const stage = await story.open();
     stage.cut([3], [1, 2]);
     const green = stage.put(1, 'green');
-    await stage.until('green is done', () => green.answer !== null);
+    await stage.answered(green);
     story.tell(
       (f) => said`${f.isCutOff(3)}. ${f.hold([1, 2], 'green')}, and ${f.isTold('green', 'done')}.`,
       'Two of three are a majority, so the value is chosen. The third replica will learn it later.',
@@ -45,7 +44,7 @@ export const LOST_DISK: Lesson = {
     );
 
     stage.start(1);
-    await stage.until('replica 1 promises', () => stage.hasPromised(1, 3));
+    await stage.promises(1, 3);
     story.tell(
       (f) => said`${f.returned(1)}. ${f.stood(3)}. ${f.promised(1, 3)}, and ${f.reported(1, 3, 'green')}.`,
       'Now there is a majority that remembers.',
@@ -58,7 +57,7 @@ export const LOST_DISK: Lesson = {
       },
     );
 
-    await stage.until('orange is done', () => orange.answer !== null);
+    await stage.answered(orange);
     story.tell(
       (f) => said`${f.proposed(3, 'green', 2)}. ${f.isTold('orange', 'done')}.`,
       'The value that was chosen first is safe, although only one disk was left that had it.',

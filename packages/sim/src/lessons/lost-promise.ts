@@ -1,7 +1,6 @@
 import type { Parts } from '../parts.js';
-import type { Lesson } from './lesson.js';
 import type { Stage, Wish } from './stage.js';
-import { said, type Story } from './story.js';
+import { type Lesson, said, type Story } from './story.js';
 
 /** A planted bug: replica 2 says what it promises, and does not write it to its disk. */
 const WRITES_NO_PROMISE: Parts = {
@@ -28,7 +27,7 @@ export const LOST_PROMISE: Lesson = {
       'A value is chosen once a majority has it on disk. One of three is none, so the client has to wait.',
     );
 
-    await stage.until('replica 2 promises', () => stage.hasPromised(2, 3));
+    await stage.promises(2, 3);
     story.tell(
       (f) => said`${f.stood(3)}, and ${f.promised(2, 3)}. But ${f.forgot(2, '2.3')}.`,
       'A replica has to write a promise to its disk before it says it. Here a bug is planted: one of them says it, and writes nothing.',
@@ -47,7 +46,7 @@ export const LOST_PROMISE: Lesson = {
       },
     );
 
-    await stage.until('green is done', () => green.answer !== null);
+    await stage.answered(green);
     story.tell(
       (f) =>
         said`${f.accepted(2, 'green', '1.1')}. So ${f.isChosen('green')}, and ${f.isTold('green', 'done')}.`,
@@ -63,7 +62,7 @@ export const LOST_PROMISE: Lesson = {
     );
 
     const again = await begin(story);
-    await again.stage.until('replica 2 promises', () => again.stage.hasPromised(2, 3));
+    await again.stage.promises(2, 3);
     await crash(again.stage);
     story.tell(
       (f) => said`${f.promised(2, 3)}. ${f.returned(2)}, and ${f.remembers(2, '2.3')}.`,
@@ -89,13 +88,13 @@ async function begin(story: Story, bug?: Parts): Promise<{ readonly stage: Stage
   const stage = await story.open(bug);
   stage.cut([1], [2, 3]);
   const green = stage.put(1, 'green');
-  await stage.until('green is on its disk', () => stage.disk(1).at(2) !== undefined);
+  await stage.holds(1, 2);
   return { stage, green };
 }
 
 /** Replica 2 dies just after its promise has left. When it is back, it reaches replica 1 and not replica 3. */
 async function crash(stage: Stage): Promise<void> {
-  await stage.until('replica 3 leads', () => stage.leads(3));
+  await stage.elected(3);
   stage.kill(2);
   stage.cut([2], [3]);
   stage.mend([1], [2]);

@@ -1,5 +1,4 @@
-import { said } from './story.js';
-import type { Lesson } from './lesson.js';
+import { type Lesson, said } from './story.js';
 
 export const MINORITY: Lesson = {
   name: 'minority',
@@ -17,7 +16,7 @@ export const MINORITY: Lesson = {
 
     stage.cut([1], [2, 3]);
     const green = stage.put(1, 'green');
-    await stage.until('green is on its disk', () => stage.disk(1).at(3) !== undefined);
+    await stage.holds(1, 3);
     story.tell(
       (f) =>
         said`${f.isCutOff(1)}, but ${f.stillLeads(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
@@ -44,7 +43,7 @@ export const MINORITY: Lesson = {
     );
 
     const orange = stage.put(2, 'orange');
-    await stage.until('orange is done', () => orange.answer !== null);
+    await stage.answered(orange);
     story.tell(
       (f) => said`${f.asked(2, 'orange')}. ${f.isChosen('orange')}, and ${f.isTold('orange', 'done')}.`,
       'A new leader first writes an entry with nothing in it, to see that its ballot counts. Then come the values of its clients.',

@@ -2,6 +2,7 @@
 import { compareBallots, formatBallot, type LogEntry, type Persist, type Slot, type Value } from '@kvd/paxos';
 import { decodeCommand } from '@kvd/protocol';
 import { decodeBatch, type LogStore } from '@kvd/replica';
+import { text } from '../reference/plain-txn.js';
 
 /** An entry of the log. `value` is what was put, `members`, or `empty` for a no-op. */
 export interface ShownEntry {
@@ -97,7 +98,5 @@ function shown({ slot, ballot, value, chosen }: LogEntry): ShownEntry {
 function textOf(value: Value): string {
   if (value.type !== 'batch') return value.type === 'noop' ? EMPTY : MEMBERS;
   const commands = decodeBatch(value.bytes).commands.map(decodeCommand);
-  return commands
-    .map((command) => (command.type === 'put' ? Buffer.from(command.value).toString() : command.type))
-    .join(', ');
+  return commands.map((command) => (command.type === 'put' ? text(command.value) : command.type)).join(', ');
 }

@@ -7,12 +7,14 @@ import type { LogStore } from '@kvd/replica';
 import type { Host } from '../machine/host.js';
 import { UNHEARD } from '../network/connections.js';
 import { type PartOwner, type Parts, REAL_PARTS } from '../parts.js';
+import type { Plan } from '../plan/plan.js';
+import { findTarget } from '../run/cluster.js';
 import { World } from '../run/world.js';
-import { lessonPlan, REPLICAS } from './lesson-plan.js';
 import { type ShownDisk, ShownDisks } from './shown-disks.js';
 
 /** A lesson waits so long for what it expects, in virtual time. */
 const PATIENCE_MS = 8_000;
+export const REPLICAS = [1, 2, 3] as const;
 const KEY = 'colour';
 
 /** A step of a replica, or a message, as the files that the console plays have them (TESTING.md). */
@@ -70,13 +72,33 @@ export class Stage {
   }
 
   /** Runs the cluster until `isSo`. @throws Error if that does not come about */
-  async until(what: string, isSo: () => boolean, patienceMs = PATIENCE_MS): Promise<void> {
+  async until(what: string, isSo: () => boolean): Promise<void> {
     const { clock } = this.world;
-    const endMs = clock.nowMs + patienceMs;
+    const endMs = clock.nowMs + PATIENCE_MS;
     while (!isSo()) {
       if (!(await this.#step(endMs)))
         throw new Error(`seed ${this.world.plan.seed}: it never came about that ${what}`);
     }
+  }
+
+  answered(wish: Wish): Promise<void> {
+    return this.until(`${wish.value} is done`, () => wish.answer !== null);
+  }
+
+  /** Runs the cluster until `replica` has promised a ballot of replica `to`. */
+  promises(replica: number, to: number): Promise<void> {
+    return this.until(`replica ${replica} promises`, () => this.saw({ type: 'promised', replica, to }));
+  }
+
+  elected(id: number): Promise<void> {
+    return this.until(`replica ${id} leads`, () => this.leads(id));
+  }
+
+  holds(id: number, slot: number): Promise<void> {
+    return this.until(
+      `replica ${id} has slot ${slot} on its disk`,
+      () => this.disk(id).at(slot) !== undefined,
+    );
   }
 
   async pass(ms: number): Promise<void> {
@@ -105,10 +127,8 @@ export class Stage {
 
   /** The replica that leads with the highest ballot; 0: none. */
   get leader(): number {
-    const leading = REPLICAS.filter((id) => this.leads(id));
-    return (
-      leading.sort((a, b) => counterOf(this.disk(b).promised) - counterOf(this.disk(a).promised))[0] ?? 0
-    );
+    const { id } = findTarget(this.world, 'leader');
+    return this.leads(id) ? id : 0;
   }
 
   leads(id: number): boolean {
@@ -120,13 +140,9 @@ export class Stage {
     return this.host(id).replica?.status().leader ?? 0;
   }
 
-  /** Has replica `id` promised a ballot of replica `to`? */
-  hasPromised(id: number, to: number): boolean {
-    return this.told.some((step) => step.type === 'promised' && step.replica === id && step.to === to);
-  }
-
-  hasRefused(id: number, from: number): boolean {
-    return this.told.some((step) => step.message === 'nack' && step.from === id && step.to === from);
+  /** Has a step or message with these fields ever been told? */
+  saw(fields: Partial<Told>): boolean {
+    return lastWith(this.told, fields) !== undefined;
   }
 
   /** Do the latest members that were chosen name the replica with the disk that it has now? */
@@ -248,6 +264,44 @@ export class Stage {
   }
 }
 
-function counterOf(ballot: string): number {
-  return Number(ballot.split('.')[0]);
+/** The last step or message that has these fields. */
+export function lastWith(steps: readonly Told[], fields: Partial<Told>): Told | undefined {
+  return steps.findLast((step) =>
+    Object.entries(fields).every(([name, value]) => step[name as keyof Told] === value),
+  );
+}
+
+/** kvd's own timing, on a network and disks that do nothing unexpected. */
+function lessonPlan(seed: number): Plan {
+  return {
+    seed,
+    scenario: 'lesson',
+    replicas: REPLICAS.length,
+    spares: 0,
+    witnesses: [],
+    acceptQuorum: 0,
+    readmit: 'auto',
+    tickMs: 20,
+    electionTimeoutMs: 400,
+    heartbeatMs: 60,
+    alpha: 2,
+    inFlightSlots: 2,
+    batchCommands: 16,
+    snapshotSlots: 10_000,
+    promiseEntries: 1024,
+    digestSlots: 1024,
+    lateFrames: false,
+    twoQueues: false,
+    drift: REPLICAS.map(() => 1),
+    weather: { loss: 0, duplication: 0, reordering: 0, delayMs: 1, jitterMs: 0 },
+    syncMs: 0.5,
+    readMs: 0.1,
+    keys: 1,
+    calmMs: 1e9,
+    graceMs: 1e9,
+    endMs: 1e9,
+    clients: [],
+    faults: [],
+    operations: [],
+  };
 }

@@ -4,9 +4,20 @@
  */
 import { type Fact, Facts, FalseClaim } from './facts.js';
 import { type Parts, REAL_PARTS } from '../parts.js';
-import { REPLICAS } from './lesson-plan.js';
 import { nameValues, type ShownMessage, shownMessages } from './shown-messages.js';
-import { Stage } from './stage.js';
+import { REPLICAS, Stage } from './stage.js';
+
+/** A script that breaks things on a cluster of the simulator, and tells what came of it. */
+export interface Lesson {
+  readonly name: string;
+  readonly title: string;
+  /** The question behind it, in a line. */
+  readonly about: string;
+  /** Decides which replica misses the leader first, and how long everything takes. */
+  readonly seed: number;
+  /** @throws FalseClaim, or Error when something that it waits for does not come about */
+  readonly play: (story: Story) => Promise<void>;
+}
 
 /** What the console gets. All of it is read from the run, except `why` and the question. */
 export interface Moment {

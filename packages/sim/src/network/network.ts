@@ -10,8 +10,7 @@ import type { Identity, ReplicaId } from '@kvd/paxos';
 import { AHEAD_LEVEL } from '@kvd/protocol';
 import type { Station } from './station.js';
 import type { VirtualClock } from '../run/clock.js';
-import type { Journal } from '../run/journal.js';
-import { MARK } from '../run/journal.js';
+import { type Journal, MARK } from '../run/journal.js';
 import type { Weather } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
@@ -49,18 +48,18 @@ interface Link {
 }
 
 export class Network {
-  weather: Weather;
   private readonly stations: Station[] = [];
   private readonly links: Link[] = [];
   private readonly byPair = new Map<number, Link>();
   private readonly up = new Set<Station>();
   /** Directed pairs between which nothing passes, with the number of faults that block each. */
   private readonly blocks = new Map<number, number>();
-  private full: { readonly link: Link; readonly from: 0 | 1 }[] = [];
+  /** The machines that have something in the outbox of a link. */
+  private readonly full: [Link, Station][] = [];
 
   constructor(
     stations: readonly Station[],
-    weather: Weather,
+    public weather: Weather,
     private readonly clock: VirtualClock,
     private readonly random: Random,
     private readonly journal: Journal,
@@ -71,7 +70,6 @@ export class Network {
      */
     private readonly outlasts: boolean,
   ) {
-    this.weather = weather;
     for (const station of stations) this.add(station);
   }
 
@@ -89,49 +87,39 @@ export class Network {
   /** Is a long frame on its way from one machine to the other? Then urgent ones may be sent ahead of it. */
   isLate(from: Station, to: Station): boolean {
     if (Math.min(from.level, to.level) < AHEAD_LEVEL) return false;
-    const { ends } = this.byPair.get(pair(from.number, to.number)) ?? {};
-    const end = ends?.find(({ station }) => station === from);
+    const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ station }) => station === from);
     return end !== undefined && end.open && end.bytesUnderWay > LONG_BYTES;
   }
 
   send(from: Station, to: Station, bytes: Uint8Array, isAhead = false): boolean {
     const link = this.byPair.get(pair(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
-    const side = link.ends[0].station === from ? 0 : 1;
-    const end = link.ends[side];
+    const [end] = endsOf(link, from);
     if (!end.open || end.bytesUnderWay > QUEUE_BYTES_MAX) return false;
     end.bytesUnderWay += bytes.length;
     if (isAhead || !this.coalesce) {
-      this.transmit(link, side, bytes, isAhead ? 'lastAheadMs' : 'lastArrivalMs');
+      this.transmit(link, from, bytes, isAhead ? 'lastAheadMs' : 'lastArrivalMs');
       return true;
     }
-    if (end.outbox.length === 0) this.full.push({ link, from: side });
+    if (end.outbox.length === 0) this.full.push([link, from]);
     end.outbox.push(bytes);
     return true;
   }
 
   /** The replicas from which a long frame is on its way to this machine. */
   arriving(station: Station): ReplicaId[] {
-    const ids: ReplicaId[] = [];
-    for (const { ends } of this.linksOf(station)) {
-      const other = ends[ends[0].station === station ? 1 : 0];
-      if (other.bytesUnderWay > LONG_BYTES) ids.push(other.station.id);
-    }
-    return ids;
+    const others = this.linksOf(station).map((link) => endsOf(link, station)[1]);
+    return others.filter(({ bytesUnderWay }) => bytesUnderWay > LONG_BYTES).map((other) => other.station.id);
   }
 
   /** Sends what the last event wrote. Called after every event. */
   flush(): void {
     if (this.full.length === 0) return;
-    const { full } = this;
-    this.full = [];
-    for (const { link, from } of full) {
-      const end = link.ends[from];
-      const frames = end.outbox;
-      end.outbox = [];
+    for (const [link, from] of this.full.splice(0)) {
+      const [end, { station }] = endsOf(link, from);
+      const frames = end.outbox.splice(0);
       if (frames.length === 0) continue;
       const frame = frames.length === 1 ? (frames[0] as Uint8Array) : Buffer.concat(frames);
-      const { station } = link.ends[1 - from] as End;
       if (frames.length > 1) this.journal.recording?.onJoined(station.number, frames, frame);
       this.transmit(link, from, frame);
     }
@@ -146,13 +134,12 @@ export class Network {
   stationDown(station: Station): void {
     this.up.delete(station);
     for (const link of this.linksOf(station)) {
-      const own = link.ends[0].station === station ? 0 : 1;
+      const [own, other] = endsOf(link, station);
       // The dead side hears nothing of it.
-      link.ends[own].open = false;
-      link.ends[own].peer = null;
-      dropFrames(link.ends[own]);
-      const passes = !this.isBlocked(station.number, (link.ends[1 - own] as End).station.number);
-      this.breakLink(link, passes ? RESET_MS : SILENCE_MS);
+      own.open = false;
+      own.peer = null;
+      dropFrames(own);
+      this.breakLink(link, this.isBlocked(station.number, other.station.number) ? SILENCE_MS : RESET_MS);
     }
   }
 
@@ -163,7 +150,7 @@ export class Network {
         this.connect(link);
         continue;
       }
-      const end = link.ends[link.ends[0].station === station ? 1 : 0];
+      const [, end] = endsOf(link, station);
       const { epoch } = link;
       this.clock.after(this.random.between(0, RESET_MS), () =>
         end.station.deliver(() => {
@@ -200,29 +187,29 @@ export class Network {
   /** `order`: the frames after which this one arrives. */
   private transmit(
     link: Link,
-    side: 0 | 1,
+    sender: Station,
     bytes: Uint8Array,
     order: 'lastArrivalMs' | 'lastAheadMs' = 'lastArrivalMs',
   ): void {
     const { random, weather } = this;
-    const from = link.ends[side];
-    const to = link.ends[1 - side] as End;
-    this.journal.markBytes(MARK.send, from.station.number * 16 + to.station.number, bytes);
-    const identity = from.station.identity;
+    const [from, to] = endsOf(link, sender);
+    const receiver = to.station;
+    this.journal.markBytes(MARK.send, sender.number * 16 + receiver.number, bytes);
+    const { identity } = sender;
     const lost =
       !link.up ||
       identity === null ||
-      this.isBlocked(from.station.number, to.station.number) ||
+      this.isBlocked(sender.number, receiver.number) ||
       random.chance(weather.loss);
     const copies = lost ? 0 : random.chance(weather.duplication) ? 2 : 1;
     if (copies === 0) {
       from.bytesUnderWay -= bytes.length;
-      this.journal.say(from.station.id, () => `a frame to replica ${to.station.id} is lost`);
+      this.journal.say(sender.id, () => `a frame to replica ${receiver.id} is lost`);
       return;
     }
     const { epoch } = link;
-    const { life } = to.station;
-    const isVoid = (): boolean => link.epoch !== epoch && !(this.outlasts && to.station.life === life);
+    const { life } = receiver;
+    const isVoid = (): boolean => link.epoch !== epoch && !(this.outlasts && receiver.life === life);
     for (let copy = 0; copy < copies; copy++) {
       let atMs = this.clock.nowMs + weather.delayMs + random.exponential(weather.jitterMs);
       if (random.chance(weather.reordering)) atMs += random.between(0, 10 * (weather.jitterMs + 1));
@@ -232,11 +219,11 @@ export class Network {
       this.clock.at(atMs, () => {
         if (isVoid()) return;
         if (copy === 0 && link.epoch === epoch) from.bytesUnderWay -= bytes.length;
-        if (this.isBlocked(from.station.number, to.station.number)) return;
-        to.station.deliver(() => {
+        if (this.isBlocked(sender.number, receiver.number)) return;
+        receiver.deliver(() => {
           if (isVoid()) return;
-          this.journal.markBytes(MARK.deliver, to.station.number * 16 + from.station.number, bytes);
-          to.station.onFrame(identity as Identity, bytes);
+          this.journal.markBytes(MARK.deliver, receiver.number * 16 + sender.number, bytes);
+          receiver.onFrame(identity as Identity, bytes);
         });
       });
     }
@@ -247,23 +234,20 @@ export class Network {
     link.connecting = true;
     this.clock.after(this.random.between(1, CONNECT_MS), () => {
       link.connecting = false;
-      const [a, b] = link.ends;
-      if (link.up || !this.up.has(a.station) || !this.up.has(b.station)) return;
-      if (
-        this.isBlocked(a.station.number, b.station.number) ||
-        this.isBlocked(b.station.number, a.station.number)
-      )
-        return;
-      if (!a.station.accepts(b.station) || !b.station.accepts(a.station)) return;
-      if (!a.station.dials(b.station) && !b.station.dials(a.station)) return;
+      const [{ station: a }, { station: b }] = link.ends;
+      if (link.up || !this.up.has(a) || !this.up.has(b)) return;
+      if (this.isBlocked(a.number, b.number) || this.isBlocked(b.number, a.number)) return;
+      if (!a.accepts(b) || !b.accepts(a)) return;
+      if (!a.dials(b) && !b.dials(a)) return;
       link.up = true;
       link.epoch += 1;
-      this.announce(link, a, b.station);
-      this.announce(link, b, a.station);
+      this.announce(link, a);
+      this.announce(link, b);
     });
   }
 
-  private announce(link: Link, end: End, other: Station): void {
+  private announce(link: Link, station: Station): void {
+    const [end, { station: other }] = endsOf(link, station);
     const { epoch } = link;
     end.station.deliver(() => {
       if (link.epoch !== epoch || other.identity === null) return;
@@ -315,6 +299,11 @@ export class Network {
   private linksOf(station: Station): Link[] {
     return this.links.filter(({ ends }) => ends[0].station === station || ends[1].station === station);
   }
+}
+
+/** The end of this machine, and the other one. */
+function endsOf({ ends: [a, b] }: Link, station: Station): [End, End] {
+  return a.station === station ? [a, b] : [b, a];
 }
 
 function newEnd(station: Station): End {

@@ -269,8 +269,6 @@ export interface Selection {
   readonly operations: readonly number[] | null;
 }
 
-export const EVERYTHING: Selection = { faults: null, operations: null };
-
 export function select(plan: Plan, { faults, operations }: Selection): Plan {
   return {
     ...plan,
