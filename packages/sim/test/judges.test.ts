@@ -321,7 +321,7 @@ test('a numbered mutation has one result, and cluster time does not run ahead', 
  * revision, its outcome, and for a read the revision that wrote the value.
  */
 function historyOf(
-  ...told: readonly (readonly [
+  ...told: (readonly [
     'put' | 'get' | 'delete',
     string,
     string | null,
