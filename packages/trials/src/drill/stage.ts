@@ -138,7 +138,11 @@ export class Stage {
       timeoutMs,
       connectTimeoutMs: CONNECT_MS,
     });
-    await this.repeat((count) => round(kv, count)).finally(() => kv.close());
+    try {
+      await this.repeat((count) => round(kv, count));
+    } finally {
+      await kv.close();
+    }
   }
 
   // Choices

@@ -60,8 +60,8 @@ export const PROGRAMS: readonly DrillRow[] = [
       let owner = new Holder('A', stage);
       let next = new Holder('B', stage);
       owner.acquire();
-      await stage
-        .repeat(async () => {
+      try {
+        await stage.repeat(async () => {
           await owner.writes();
           next.acquire();
           await stage.pause(100, 400);
@@ -76,8 +76,10 @@ export const PROGRAMS: readonly DrillRow[] = [
           await next.writes();
           stage.check('the next holder is not', true, `holder ${next.name} goes on writing`);
           [owner, next] = [next, owner];
-        })
-        .finally(() => Promise.all([owner.kill(), next.kill()]));
+        });
+      } finally {
+        await Promise.all([owner.kill(), next.kill()]);
+      }
     },
     async examine(stage) {
       const { writes, tokens, wrong } = await guardedWrites(

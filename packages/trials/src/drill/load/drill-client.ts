@@ -55,17 +55,15 @@ export class RoamingClient implements DrillClient {
   }
 
   transact(json: string): Promise<TxnCompletion> {
-    return this.kv
-      .transact(parseTxnJson(json))
-      .then(
-        ({ revision, succeeded, results: [first] }) => ({
-          outcome: 'ok',
-          revision,
-          succeeded,
-          sum: first?.type === 'added' ? String(first.value) : undefined,
-        }),
-        failureOf,
-      );
+    return this.kv.transact(parseTxnJson(json)).then(
+      ({ revision, succeeded, results: [first] }) => ({
+        outcome: 'ok',
+        revision,
+        succeeded,
+        sum: first?.type === 'added' ? String(first.value) : undefined,
+      }),
+      failureOf,
+    );
   }
 }
 
