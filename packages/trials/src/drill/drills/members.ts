@@ -1,5 +1,6 @@
 /** Drills on members: the cluster grows and shrinks, and all replicas are replaced. And how drills change members. */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
+import { messageOf } from '../../words.js';
 import { type DrillRow, rounds } from '../drill.js';
 import type { Stage } from '../stage.js';
 
@@ -80,12 +81,19 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
     cluster,
     options: { members },
   } = stage;
-  await new members.MembersClient(cluster.endpoints, REQUEST_MS).request({
-    change,
-    plan: false,
-    force: false,
-  });
+  const client = new members.MembersClient(cluster.endpoints, REQUEST_MS);
   let missing = '';
+  // On a busy machine the first connection of a newcomer may break. Then the leader says so, and wants to be asked again.
+  const isTaken = (): Promise<boolean> =>
+    client.request({ change, plan: false, force: false }).then(
+      () => true,
+      (error: unknown) => {
+        missing = messageOf(error);
+        if (!missing.includes('is not connected')) throw error;
+        return false;
+      },
+    );
+  await cluster.expect(DONE_MS, isTaken, () => missing);
   const isDone = ofMembers(stage, (report) => {
     const progress = members.progressOf(change, report, 0);
     missing = progress.stage;
