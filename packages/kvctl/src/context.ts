@@ -1,20 +1,25 @@
 /** What every command gets: the global options, and a client made from them. */
 import {
-  type Consistency,
   connect,
+  type Consistency,
   type KvdClient,
   KvdError,
   parseEndpoints,
-  tlsFor,
   type TlsDialler,
+  tlsFor,
   type TlsOptions,
 } from '@kvd/client';
-import { usage } from './errors.js';
-import type { Encoding } from './io/bytes.js';
-import { Output, type Format } from './io/output.js';
-import { isNobodyAt } from './nobody.js';
-import { defaultPrincipal } from './principal.js';
+import { PRINCIPAL_BYTES_MAX } from '@kvd/protocol';
+import { once } from 'node:events';
+import { createConnection } from 'node:net';
+import { hostname, userInfo } from 'node:os';
+import { describeError, type ExitCode, usage } from './errors.js';
+import { splitAddress } from './http.js';
+import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
+import { type Format, Output } from './io/output.js';
+import { askReplicas, type ReplicaReport } from './replicas.js';
 import { ownToken, takeTokenFrom } from './rights/own-token.js';
+import { type Stop, stoppable } from './stop.js';
 
 /** Global options as yargs parses them. */
 export interface GlobalArgs {
@@ -50,6 +55,9 @@ const LOOK_AFTER_MS = 100;
 const HERE = /^(127\.|localhost:|\[::1\])/;
 /** How long to wait for silent replicas once another one has answered. */
 const STRAGGLERS_MS = 1_000;
+
+const BOUNDS = ['prefix', 'from', 'to'] as const;
+type Bound = (typeof BOUNDS)[number];
 
 export class Context {
   readonly out: Output;
@@ -128,16 +136,42 @@ export class Context {
    * @throws KvdError KVD_UNAVAILABLE
    */
   async refuseNobody(): Promise<void> {
-    if (!this.isTimeoutGiven && (await isNobodyAt(this.endpoints))) throw this.nobodyError();
-  }
-
-  private nobodyError(): KvdError {
-    return new KvdError('KVD_UNAVAILABLE', this.nobody, 'not-done');
+    if (!this.isTimeoutGiven && (await Promise.all(this.endpoints.map(isRefused))).every(Boolean))
+      throw new KvdError('KVD_UNAVAILABLE', this.nobody, 'not-done');
   }
 
   /** How long askReplicas() waits for silent replicas. A --timeout that was given counts in full. */
   get stragglersMs(): number {
     return this.isTimeoutGiven ? this.timeoutMs : STRAGGLERS_MS;
+  }
+
+  /** The status of every replica. */
+  replicas(): Promise<ReplicaReport[]> {
+    return askReplicas(this.endpoints, this.timeoutMs, this.stragglersMs, this.tls);
+  }
+
+  /** Decodes an argument. One that was left out has no bytes. @throws CliError usage */
+  bytes(typed = ''): Uint8Array {
+    return parseBytes(typed, this.encoding);
+  }
+
+  /** Decodes a key. @throws CliError usage; KvdError KVD_BAD_REQUEST for an empty key, as a replica does */
+  key(typed: string): Uint8Array {
+    const bytes = this.bytes(typed);
+    if (bytes.length === 0) throw new KvdError('KVD_BAD_REQUEST', 'a key has at least one byte');
+    return bytes;
+  }
+
+  /** Decodes those bounds of a range that were given. */
+  range(typed: Readonly<Record<Bound, string | undefined>>): Partial<Record<Bound, Uint8Array>> {
+    return Object.fromEntries(
+      BOUNDS.filter((name) => typed[name] !== undefined).map((name) => [name, this.bytes(typed[name])]),
+    );
+  }
+
+  /** Formats a key or a value for a terminal. */
+  shown(bytes: Uint8Array): string {
+    return printableAs(this.encoding, bytes);
   }
 
   get isShell(): boolean {
@@ -162,12 +196,10 @@ export class Context {
 
   async connect(): Promise<KvdClient> {
     const { tls, timeoutMs, consistency, principal } = this;
-    const name = `kvctl-${process.pid}`;
-    const limit = this.isTimeoutGiven ? { connectTimeoutMs: timeoutMs } : {};
-    const token = ownToken();
+    const limit = defined({ connectTimeoutMs: this.args.timeout });
     // Checked by the getters below, so that the error names the flag.
     const where = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
-    const who = { principal, name, ...(token !== '' && { token }) };
+    const who = { principal, name: `kvctl-${process.pid}`, ...defined({ token: ownToken() || undefined }) };
     // Asked only if there is no connection yet. Usually there is one by now.
     const gone = new AbortController();
     const look = (): void => void this.refuseNobody().catch((error: unknown) => gone.abort(error));
@@ -196,6 +228,11 @@ export class Context {
       await client.close();
     }
   }
+
+  /** As withClient(), for work that goes on until a signal stops it. */
+  untilStopped(work: (client: KvdClient, stop: Stop) => Promise<ExitCode>): Promise<ExitCode> {
+    return stoppable(this.stop, (stop) => this.withClient((client) => work(client, stop)));
+  }
 }
 
 /** Names the flag instead of the option of connect(): 'tls.ca: …' is about --tls-ca. */
@@ -211,4 +248,40 @@ export function withHint(error: unknown, context: Context): unknown {
   if (isNobody && context.args.endpoints === DEFAULT_ENDPOINT)
     error.message = `${error.message}; ${context.nobody}`;
   return error;
+}
+
+/** USER@HOST, cut to the length that is allowed. */
+function defaultPrincipal(): string {
+  const bytes = Buffer.from(`${userName()}@${hostname()}`).subarray(0, PRINCIPAL_BYTES_MAX);
+  // Removes a character that was cut in two.
+  return bytes.toString('utf8').replace(/\uFFFD+$/, '');
+}
+
+function userName(): string {
+  try {
+    return userInfo().username;
+  } catch {
+    // In a container the user id may have no name.
+    return String(process.getuid?.() ?? 'unknown');
+  }
+}
+
+const LISTEN_MS = 1_000;
+
+/** True when the address refuses connections. A slow or silent one may have a replica. */
+async function isRefused(address: string): Promise<boolean> {
+  const socket = createConnection(splitAddress(address));
+  try {
+    await once(socket, 'connect', { signal: AbortSignal.timeout(LISTEN_MS) });
+    return false;
+  } catch (error) {
+    return describeError(error).code === 'ECONNREFUSED';
+  } finally {
+    socket.destroy();
+  }
+}
+
+/** Leaves out the fields that are undefined, as the options of the client want it. */
+export function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as object;
 }

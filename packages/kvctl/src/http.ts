@@ -1,10 +1,13 @@
 /** Sends one HTTP request to a replica, with limits on time and size. The connection is not kept. */
-import { tokenHeaders, whyNoKvd } from '@kvd/protocol';
 import type { TlsDialler } from '@kvd/client';
+import { type JsonFields, tokenHeaders, whyNoKvd } from '@kvd/protocol';
+import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
 import { ownToken } from './rights/own-token.js';
+
+export type Method = 'GET' | 'PUT' | 'POST';
 
 export interface HttpAnswer {
   readonly status: number;
@@ -41,61 +44,70 @@ export interface CallOptions {
  *
  * @throws HttpError when there is no whole answer in time, or before `stop` fires
  */
-export function httpCall(
-  method: 'GET' | 'PUT' | 'POST',
+export async function httpCall(
+  method: Method,
   address: string,
   path: string,
   timeoutMs: number,
   body?: unknown,
-  { headers: moreHeaders = {}, stop, tls = null }: CallOptions = {},
+  { headers, stop, tls }: CallOptions = {},
 ): Promise<HttpAnswer> {
-  return new Promise((resolve, reject) => {
-    const text = body === undefined ? '' : JSON.stringify(body);
-    const ofBody =
-      text === '' ? {} : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(text) };
-    const headers = { ...tokenHeaders(ownToken()), ...ofBody, ...moreHeaders };
-    const startMs = performance.now();
-    const late = new AbortController();
-    const abortIn = (ms: number): NodeJS.Timeout => setTimeout(() => late.abort(), ms);
-    const isName = isIP(address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '')) === 0;
-    let timer = abortIn(isName ? LOOKUP_MS_MAX : timeoutMs);
-    const signal = stop === undefined ? late.signal : AbortSignal.any([late.signal, stop]);
-    const onError = (error: NodeJS.ErrnoException) =>
-      reject(
-        signal.aborted
-          ? new HttpError(
-              `did not answer within ${late.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
-              false,
-            )
-          : new HttpError(whyNoKvd(error) ?? whyLost(error, address), error.code === 'ECONNREFUSED'),
-      );
-    const request = (tls === null ? http : https).request(
-      `${tls === null ? 'http' : 'https'}://${address}${path}`,
-      { method, headers, agent: false, signal, ...tls?.() },
-      (response) => {
-        const chunks: Buffer[] = [];
-        let bytes = 0;
-        response.on('data', (chunk: Buffer) => {
-          chunks.push(chunk);
-          bytes += chunk.length;
-          if (bytes > BODY_BYTES_MAX) response.destroy(new Error(`sent more than ${BODY_BYTES_MAX} bytes`));
-        });
-        response.on('error', onError);
-        response.on('end', () => {
-          resolve({ status: response.statusCode ?? 0, body: Buffer.concat(chunks).toString('utf8') });
-        });
-      },
+  const startMs = performance.now();
+  const late = new AbortController();
+  const abortIn = (ms: number): NodeJS.Timeout => setTimeout(() => late.abort(), ms);
+  const signal = stop === undefined ? late.signal : AbortSignal.any([late.signal, stop]);
+  const ofBody = body !== undefined && { 'content-type': 'application/json' };
+  const request = openRequest(address, path, tls, { method, headers: { ...ofBody, ...headers }, signal });
+  let timer = abortIn(isIP(splitAddress(address).host) === 0 ? LOOKUP_MS_MAX : timeoutMs);
+  request.on('socket', (socket) =>
+    socket.once('lookup', () => {
+      clearTimeout(timer);
+      if (!request.destroyed) timer = abortIn(timeoutMs);
+    }),
+  );
+  try {
+    const [response] = (await once(request.end(JSON.stringify(body)), 'response')) as [http.IncomingMessage];
+    return { status: response.statusCode ?? 0, body: await bodyOf(response) };
+  } catch (thrown) {
+    const error = thrown as NodeJS.ErrnoException;
+    if (!signal.aborted)
+      throw new HttpError(whyNoKvd(error) ?? whyLost(error, address), error.code === 'ECONNREFUSED');
+    throw new HttpError(
+      `did not answer within ${late.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs)} ms`,
+      false,
     );
-    request.on('socket', (socket) => {
-      socket.once('lookup', () => {
-        clearTimeout(timer);
-        timer = abortIn(timeoutMs);
-      });
-    });
-    request.on('close', () => clearTimeout(timer));
-    request.on('error', onError);
-    request.end(text);
-  });
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/** Begins a request with kvctl's token. Its errors are heard by who waits for the answer, or reads it. */
+export function openRequest(
+  address: string,
+  path: string,
+  tls: CallOptions['tls'],
+  options: http.RequestOptions,
+): http.ClientRequest {
+  const headers = Object.assign({}, tokenHeaders(ownToken()), options.headers);
+  return (tls ? https : http)
+    .request(`${tls ? 'https' : 'http'}://${address}${path}`, {
+      ...options,
+      headers,
+      agent: false,
+      ...tls?.(),
+    })
+    .on('error', () => undefined);
+}
+
+/** @throws Error when it is too long, or breaks off */
+export async function bodyOf(response: AsyncIterable<Buffer>): Promise<string> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
+  for await (const chunk of response) {
+    chunks.push(chunk);
+    if ((bytes += chunk.length) > BODY_BYTES_MAX) throw new Error(`sent more than ${BODY_BYTES_MAX} bytes`);
+  }
+  return Buffer.concat(chunks).toString();
 }
 
 function whyLost({ code, message }: NodeJS.ErrnoException, address: string): string {
@@ -119,9 +131,28 @@ export function notKvd({ status }: { readonly status: number }): string {
 }
 
 /** Parses a JSON object. @throws Error when it is something else */
-export function parseObject(body: string): Readonly<Record<string, unknown>> {
+export function parseObject(body: string): JsonFields {
   const value: unknown = JSON.parse(body);
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw new Error('not a JSON object');
   return { ...value };
+}
+
+/** The fields of a JSON object. Anything else has none. */
+export function fieldsIn(body: string): JsonFields {
+  try {
+    return parseObject(body);
+  } catch {
+    return {};
+  }
+}
+
+/** The objects in a field of JSON that should be a list. */
+export function objectsIn(list: unknown): JsonFields[] {
+  return Array.isArray(list) ? list.filter((each) => typeof each === 'object' && each !== null) : [];
+}
+
+export function splitAddress(address: string): { readonly host: string; readonly port: number } {
+  const colon = address.lastIndexOf(':');
+  return { host: address.slice(0, colon).replace(/^\[|\]$/g, ''), port: Number(address.slice(colon + 1)) };
 }

@@ -20,18 +20,14 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
 }
 
 /** Ends kvctl at a bug. What it was doing may have been done, so the outcome is unknown. */
-function endOnFault(): void {
-  const onFault = (error: unknown): void => {
-    new Output('text').error(error);
-    process.exit(EXIT.unknown);
-  };
-  process.on('uncaughtException', onFault);
-  process.on('unhandledRejection', onFault);
+function endOnFault(error: unknown): void {
+  new Output('text').error(error);
+  process.exit(EXIT.unknown);
 }
 
 const words = process.argv.slice(2);
 /** `kvctl help put` is `kvctl put --help`. */
 const argv = words[0] === 'help' ? [...words.slice(1), '--help'] : words;
 endOnBrokenPipe(isRead(argv) ? EXIT.refused : EXIT.unknown);
-endOnFault();
+process.on('uncaughtException', endOnFault).on('unhandledRejection', endOnFault);
 process.exitCode = await main(argv);

@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 const root = fileURLToPath(new URL('../../..', import.meta.url));
 
 /** Holds the version with its commit. The build writes it. */
-const versionFile = fileURLToPath(new URL('../../../bin/dist/version', import.meta.url));
+const versionFile = new URL('../../../bin/dist/version', import.meta.url);
 
 export function readVersion(): string {
   return readFileSync(versionFile, 'utf8').trim();
@@ -32,8 +32,8 @@ function home(): string {
 }
 
 /** The user's directory for data (XDG Base Directory Specification). */
-function dataHome(env: NodeJS.ProcessEnv = process.env): string {
-  return env.XDG_DATA_HOME || path.join(home(), '.local', 'share');
+function dataHome(): string {
+  return process.env.XDG_DATA_HOME || path.join(home(), '.local', 'share');
 }
 
 /**
@@ -60,8 +60,8 @@ export function clusterCommand(words: string, dir: string): string {
 }
 
 /** The file of the shell's history: KVCTL_HISTORY, or one in the user's state directory. */
-export function historyFile(env: NodeJS.ProcessEnv = process.env): string {
-  if (env.KVCTL_HISTORY) return env.KVCTL_HISTORY;
-  const stateHome = env.XDG_STATE_HOME || path.join(home(), '.local', 'state');
-  return path.join(stateHome, 'kvd', 'kvctl_history');
+export function historyFile({ KVCTL_HISTORY, XDG_STATE_HOME } = process.env): string {
+  return (
+    KVCTL_HISTORY || path.join(XDG_STATE_HOME || path.join(home(), '.local', 'state'), 'kvd', 'kvctl_history')
+  );
 }

@@ -1,9 +1,20 @@
 /**
- * Asks replicas for their status (GET /v1/status): the given addresses, then every member that an answer
- * names. A replica that is reached under two addresses counts once.
+ * Asks replicas over HTTP: one endpoint after the other, or all for their status (GET /v1/status). Then the given addresses
+ * are asked, and every member that an answer names. A replica that is reached under two addresses counts once.
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { type HttpAnswer, httpCall, notKvd, parseObject } from './http.js';
+import { type JsonFields, readErrorJson } from '@kvd/protocol';
+import { unavailable } from './errors.js';
+import {
+  fieldsIn,
+  type HttpAnswer,
+  httpCall,
+  HttpError,
+  type Method,
+  notKvd,
+  objectsIn,
+  parseObject,
+} from './http.js';
 
 /** Where a cluster is asked over HTTP. */
 export interface Reach {
@@ -24,7 +35,7 @@ export interface ReplicaReport {
   /** Why it is unreachable, else empty. */
   readonly error: string;
   /** Its answer. Empty when it is unreachable. */
-  readonly status: Readonly<Record<string, unknown>>;
+  readonly status: JsonFields;
 }
 
 /**
@@ -116,18 +127,13 @@ export async function refuseSeveralClusters({ endpoints, timeoutMs, tls }: Reach
   if (clusters.length > 1) throw severalClusters(clusters);
 }
 
-interface Among {
-  readonly onAnswer: () => void;
-  /** Fires when the others have answered long ago. */
-  readonly stop: AbortSignal;
-}
-
+/** `among.stop` fires when the others have answered long ago. */
 async function ask(
   address: string,
   id: number,
   timeoutMs: number,
   tls: TlsDialler | null,
-  among?: Among,
+  among?: { readonly onAnswer: () => void; readonly stop: AbortSignal },
 ): Promise<ReplicaReport> {
   const deadlineMs = performance.now() + timeoutMs;
   try {
@@ -144,20 +150,15 @@ async function ask(
       id,
       address,
       reachable: false,
-      error: error instanceof Error ? error.message : String(error),
+      error: (error as Error).message,
       status: {},
     };
   }
 }
 
 /** @throws Error when it is no status: what kvd refused, or that this is not kvd */
-function statusIn(answer: HttpAnswer): Readonly<Record<string, unknown>> & { readonly id: number } {
-  let fields: Readonly<Record<string, unknown>> = {};
-  try {
-    fields = parseObject(answer.body);
-  } catch {
-    // The error below covers that.
-  }
+function statusIn(answer: HttpAnswer): JsonFields & { readonly id: number } {
+  const fields = fieldsIn(answer.body);
   const { id, code, message } = fields;
   if (answer.status === 200 && typeof id === 'number') return { ...fields, id };
   throw new Error(typeof code === 'string' ? `${code}: ${String(message)}` : notKvd(answer));
@@ -166,32 +167,17 @@ function statusIn(answer: HttpAnswer): Readonly<Record<string, unknown>> & { rea
 /** Asks /readyz why a replica is not ready. The status names a reason only when the fault is its own. */
 async function whyNotReady(
   address: string,
-  { ready, reason }: Readonly<Record<string, unknown>>,
+  { ready, reason }: JsonFields,
   timeoutMs: number,
   tls: TlsDialler | null,
 ): Promise<{ readonly reason?: string }> {
   if (ready !== false || (typeof reason === 'string' && reason !== '')) return {};
-  try {
-    const answer = await httpCall('GET', address, '/readyz', Math.max(1, Math.ceil(timeoutMs)), undefined, {
-      tls,
-    });
-    const { message } = parseObject(answer.body);
-    return answer.status === 503 && typeof message === 'string' ? { reason: message } : {};
-  } catch {
-    // The status without a reason is still worth showing.
-    return {};
-  }
-}
-
-function membersOf(report: ReplicaReport): { id: number; address: string }[] {
-  const { members } = report.status;
-  if (!Array.isArray(members)) return [];
-  return members.flatMap((member: unknown) => {
-    if (typeof member !== 'object' || member === null) return [];
-    const id: unknown = Reflect.get(member, 'id');
-    const address: unknown = Reflect.get(member, 'address');
-    return typeof id === 'number' && typeof address === 'string' ? [{ id, address }] : [];
-  });
+  // The status without a reason is still worth showing.
+  const answer = await httpCall('GET', address, '/readyz', Math.max(1, Math.ceil(timeoutMs)), undefined, {
+    tls,
+  }).catch(() => null);
+  const { message } = answer?.status === 503 ? fieldsIn(answer.body) : ({} as JsonFields);
+  return typeof message === 'string' ? { reason: message } : {};
 }
 
 export function textOf(report: ReplicaReport, field: string): string {
@@ -202,4 +188,42 @@ export function textOf(report: ReplicaReport, field: string): string {
 export function numberOf(report: ReplicaReport, field: string): number {
   const value = report.status[field];
   return typeof value === 'number' ? value : 0;
+}
+
+function membersOf({ status }: ReplicaReport): { id: number; address: string }[] {
+  return objectsIn(status['members']).flatMap(({ id, address }) =>
+    typeof id === 'number' && typeof address === 'string' ? { id, address } : [],
+  );
+}
+
+/** The id of the leader, or 0 when none answers. */
+export function leaderOf(reports: readonly ReplicaReport[]): number {
+  return reports.find((report) => textOf(report, 'role') === 'leader')?.id ?? 0;
+}
+
+/** Returns what `read` makes of the body. @throws KvdError, CliError unavailable */
+export async function askCluster<T>(
+  reach: Reach,
+  read: (body: string) => T,
+  method: Method,
+  target: string,
+  body?: unknown,
+  headers: Readonly<Record<string, string>> = {},
+): Promise<T> {
+  const { endpoints, timeoutMs, tls } = reach;
+  await refuseSeveralClusters(reach);
+  const failures: string[] = [];
+  for (const address of endpoints) {
+    try {
+      const answer = await httpCall(method, address, target, timeoutMs, body, { headers, tls });
+      if (answer.status === 200) return read(answer.body);
+      const error = readErrorJson(parseObject(answer.body));
+      if (error !== null) throw new KvdError(error.code, error.message);
+      failures.push(`${address}: ${notKvd(answer)}`);
+    } catch (error) {
+      if (!(error instanceof HttpError || error instanceof SyntaxError)) throw error;
+      failures.push(`${address}: ${error.message}`);
+    }
+  }
+  throw unavailable(failures.join('; '));
 }

@@ -6,27 +6,28 @@
  * It never restarts a replica by itself. When it is killed (kill -9), its replicas go on. The next start, and
  * `kvctl cluster down`, find them by their pid files.
  */
-import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type KvdClient } from '@kvd/client';
+import { setTimeout as sleep } from 'node:timers/promises';
 import yargs from 'yargs';
-import { etcdPortOf, type LayoutWish } from './cluster/layout.js';
-import { leaderOf, LiveView, type Snapshot } from './cluster/live-view.js';
+import { etcdPortOf } from './cluster/layout.js';
+import { LiveView } from './cluster/live-view.js';
 import type { LocalCluster } from './cluster/local-cluster.js';
-import { takeOwnership } from './cluster/owner-file.js';
-import { openForStart } from './commands/cluster.js';
-import { loadFile } from './commands/load.js';
-import { EXIT, type ExitCode, exitCodeOf, unavailable, usage } from './errors.js';
+import { openForStart } from './cluster/open.js';
+import { takeOwnership } from './cluster/process-file.js';
+import { EXIT, type ExitCode, exitCodeOf, usage } from './errors.js';
+import { plural } from './io/bytes.js';
 import { endOnBrokenPipe, Output } from './io/output.js';
-import { plural } from './io/plural.js';
+import { FileLoad } from './load/file-load.js';
 import { dataDir, sampleFile } from './paths.js';
-import { askReplicas, type ReplicaReport } from './replicas.js';
+import { leaderOf } from './replicas.js';
 import { ownToken } from './rights/own-token.js';
+import { until } from './stop.js';
 
 const READY_MS = 60_000;
 /** How long to wait for slow replicas once a majority is ready. */
 const STRAGGLERS_MS = 15_000;
 const WATCH_MS = 500;
-const STATUS_MS = 1_000;
+
 /**
  * How long no replica may run before `npm start` ends. `kvctl cluster restart` of the only one takes less
  * time.
@@ -45,19 +46,20 @@ class Foreground {
   }
 
   async run(): Promise<ExitCode> {
+    const { cluster } = this;
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
       process.on(signal, () => this.stopping.abort());
     // The last resort when this process ends unexpectedly.
-    process.on('exit', () => this.terminateAll());
+    process.on('exit', () => cluster.ids.forEach((id) => cluster.trySignal(id, 'SIGTERM')));
     try {
       await this.start();
       if (!this.stopped) await this.announce();
       let aliveMs = performance.now();
       while (!this.stopped && performance.now() - aliveMs < RESTART_MS) {
-        const snapshot = await this.snapshot();
-        this.view.show(snapshot);
-        if (snapshot.processes.some(({ state }) => state !== 'stopped')) aliveMs = performance.now();
-        await this.pause(WATCH_MS);
+        cluster.reload();
+        this.view.show({ processes: cluster.processes(), reports: await cluster.reports() });
+        if (!cluster.isDown) aliveMs = performance.now();
+        await sleep(WATCH_MS, undefined, { signal: this.stopping.signal });
       }
       if (!this.stopped) this.view.say('no replica runs any more');
     } catch (error) {
@@ -81,8 +83,7 @@ class Foreground {
       );
       if (state === 'paused') cluster.signal(id, 'SIGCONT');
     }
-    const taken = new Set(running.map((replica) => replica.id));
-    await cluster.start(cluster.ids.filter((id) => !taken.has(id)));
+    await cluster.start(cluster.idsOf('stopped'));
     this.out.note(`starting ${plural(cluster.ids.length, 'replica')}, data in ${cluster.dir}`);
     await this.waitReady();
   }
@@ -90,30 +91,28 @@ class Foreground {
   /** Waits until all replicas are ready, or until a majority is and the others are slow. */
   private async waitReady(): Promise<void> {
     const ready = new Set<number>();
-    const failures: Error[] = [];
+    const failures: unknown[] = [];
     const { ids } = this.cluster;
-    const waits = ids.map((id) =>
+    for (const id of ids)
       this.cluster.waitReady(id, { timeoutMs: READY_MS, isWithStart: false }, this.stopping.signal).then(
         () => ready.add(id),
         (error: unknown) => {
-          failures.push(error instanceof Error ? error : new Error(String(error)));
+          failures.push(error);
           this.out.error(error);
         },
-      ),
-    );
-    const all = Promise.all(waits).then(() => true);
+      );
     const startMs = performance.now();
-    let settled = false;
-    while (!settled && !this.stopped) {
-      settled = await Promise.race([all, sleep(50, false)]);
-      const enough = ready.size * 2 > ids.length;
+    await until(Number.POSITIVE_INFINITY, () => {
+      const isSettled = ready.size + failures.length === ids.length;
       // Founding needs all replicas. If one ended, the cluster will never be ready.
-      const [failure] = failures;
-      if (failure !== undefined && ready.size === 0 && !this.cluster.layout.sampleLoaded) throw failure;
-      if (enough && performance.now() - startMs > STRAGGLERS_MS) settled = true;
-    }
-    if (this.stopped || ready.size > 0) return;
-    throw failures[0] ?? unavailable('no replica became ready');
+      if (failures.length > 0 && ready.size === 0 && (isSettled || !this.cluster.layout.sampleLoaded))
+        throw failures[0];
+      return (
+        isSettled ||
+        this.stopped ||
+        (ready.size * 2 > ids.length && performance.now() - startMs > STRAGGLERS_MS)
+      );
+    });
   }
 
   private async announce(): Promise<void> {
@@ -129,11 +128,15 @@ class Foreground {
     } finally {
       await client.close();
     }
-    const { reports } = await this.snapshotWithLeader();
+    let leader = 0;
+    await until(
+      Number.POSITIVE_INFINITY,
+      async () => (leader = leaderOf(await this.cluster.reports())) !== 0 || this.stopped,
+    );
     const { ids } = this.cluster;
     const address = this.cluster.addressOf(ids[0] ?? 1);
     this.view.say(
-      `kvd cluster ready: ${plural(ids.length, 'replica')}, leader ${leaderOf(reports)}, ${secrets === null ? 'http' : 'https'}://${address}`,
+      `kvd cluster ready: ${plural(ids.length, 'replica')}, leader ${leader}, ${secrets === null ? 'http' : 'https'}://${address}`,
     );
     if (secrets !== null) this.view.say(`kvctl gets in with ${secrets.kvctlFlags}`);
   }
@@ -144,50 +147,19 @@ class Foreground {
    */
   private async loadSample(client: KvdClient): Promise<void> {
     if (this.cluster.layout.sampleLoaded) return;
-    const { loaded } = await loadFile(client, sampleFile);
+    const sample = new FileLoad(sampleFile);
+    await sample.run(client);
     this.cluster.reload();
     this.cluster.save({ ...this.cluster.layout, sampleLoaded: true });
-    this.out.note(`loaded ${loaded} entries of data/sample.jsonl`);
-  }
-
-  private async snapshotWithLeader(): Promise<Snapshot> {
-    for (;;) {
-      const snapshot = await this.snapshot();
-      if (leaderOf(snapshot.reports) !== 0 || this.stopped) return snapshot;
-      await this.pause(WATCH_MS / 10);
-    }
-  }
-
-  private async snapshot(): Promise<Snapshot> {
-    this.cluster.reload();
-    const processes = this.cluster.processes();
-    const running = processes
-      .filter((replica) => replica.state === 'running')
-      .map((replica) => replica.address);
-    return { processes, reports: running.length === 0 ? [] : await this.ask(running) };
-  }
-
-  private ask(running: readonly string[]): Promise<ReplicaReport[]> {
-    return askReplicas(running, STATUS_MS, undefined, this.cluster.tls);
-  }
-
-  private async pause(ms: number): Promise<void> {
-    await sleep(ms, undefined, { signal: this.stopping.signal }).catch(() => undefined);
+    this.out.note(`loaded ${sample.loaded} entries of data/sample.jsonl`);
   }
 
   private async stopAll(): Promise<void> {
     this.cluster.reload();
-    if (this.cluster.processes().every(({ state }) => state === 'stopped')) return;
+    if (this.cluster.isDown) return;
     this.out.note('stopping the replicas');
-    const stops = this.cluster.ids.map(async (id) => {
-      if ((await this.cluster.stop(id)) === 'killed')
-        this.out.note(`replica ${id} did not stop when asked and was killed`);
-    });
-    await Promise.all(stops);
-  }
-
-  private terminateAll(): void {
-    for (const id of this.cluster.ids) this.cluster.trySignal(id, 'SIGTERM');
+    for (const id of await this.cluster.stopAll())
+      this.out.note(`replica ${id} did not stop when asked and was killed`);
   }
 }
 
@@ -201,34 +173,31 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
     .usage(
       '$0 [--replicas N] [--port P] [--dir DIR] [--secure] [--etcd [PORT]] [-f [RATE]] [-- OPTIONS for every kvd]',
     )
-    .option('replicas', {
-      type: 'number',
-      describe: 'create this many replicas, 1 to 9, at the first start [5]',
-      requiresArg: true,
-    })
-    .option('port', {
-      type: 'number',
-      describe: 'give replica 1 this port; the others follow [15000]',
-      requiresArg: true,
-    })
-    .option('secure', {
-      type: 'boolean',
-      describe: 'use TLS and tokens, whose files are beside the data',
-    })
-    .option('etcd', {
-      describe: 'serve the etcd API, on this port for replica 1; the others follow [2379]',
-    })
-    .option('f', {
-      type: 'string',
-      describe:
-        'let acceptors fail at random until the cluster stops: each second with this probability [0.25]',
-    })
-    .option('dir', {
-      type: 'string',
-      default: dataDir,
-      defaultDescription: 'data/ in the repository',
-      describe: 'keep the cluster in this directory',
-      requiresArg: true,
+    .options({
+      replicas: {
+        type: 'number',
+        requiresArg: true,
+        describe: 'create this many replicas, 1 to 9, at the first start [5]',
+      },
+      port: {
+        type: 'number',
+        requiresArg: true,
+        describe: 'give replica 1 this port; the others follow [15000]',
+      },
+      secure: { type: 'boolean', describe: 'use TLS and tokens, whose files are beside the data' },
+      etcd: { describe: 'serve the etcd API, on this port for replica 1; the others follow [2379]' },
+      f: {
+        type: 'string',
+        describe:
+          'let acceptors fail at random until the cluster stops: each second with this probability [0.25]',
+      },
+      dir: {
+        type: 'string',
+        requiresArg: true,
+        default: dataDir,
+        defaultDescription: 'data/ in the repository',
+        describe: 'keep the cluster in this directory',
+      },
     })
     .parserConfiguration({ 'duplicate-arguments-array': false })
     .strict()
@@ -242,11 +211,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
   const { dir, replicas, port, secure, f: failRate } = args;
   // Not among the flags: those are kept for later starts.
   if (failRate !== undefined) process.env.KVD_CHAOS_FAIL_RATE = failRate || '0.25';
-  return foreground(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags });
-}
-
-async function foreground(dir: string, wish: LayoutWish): Promise<ExitCode> {
-  const cluster = openForStart(dir, wish);
+  const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags });
   const release = takeOwnership(cluster.dir);
   try {
     return await new Foreground(cluster).run();

@@ -3,6 +3,7 @@
  * shell says so.
  */
 import { constants } from 'node:os';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { ExitCode } from './errors.js';
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const;
@@ -82,9 +83,7 @@ export function exitCodeOfSignal(name: NodeJS.Signals): number {
  */
 export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return work;
-  const aborted = anyAborted(signal).then(() => {
-    throw new Error('interrupted');
-  });
+  const aborted = anyAborted(signal).then(() => Promise.reject(new Error('interrupted')));
   return Promise.race([work, aborted]);
 }
 
@@ -95,4 +94,18 @@ export function anyAborted(...signals: readonly AbortSignal[]): Promise<void> {
     if (all.aborted) resolve();
     else all.addEventListener('abort', () => resolve(), { once: true });
   });
+}
+
+/** Asks again and again until `isDone` says yes. False when the time was over first. */
+export async function until(
+  timeoutMs: number,
+  isDone: () => boolean | Promise<boolean>,
+  pollMs = 50,
+): Promise<boolean> {
+  const deadlineMs = performance.now() + timeoutMs;
+  while (!(await isDone())) {
+    if (performance.now() > deadlineMs) return false;
+    await sleep(pollMs);
+  }
+  return true;
 }

@@ -290,7 +290,7 @@ test('renew keeps names, keys and CA, and leaves what is not of the CA', async (
 /** Makes a CA `daysAgo`, with a certificate for the host a that ended a year later. */
 async function makeOld(dir: string, daysAgo: number): Promise<string> {
   fs.mkdirSync(dir, { recursive: true });
-  const files = new CertificateFiles(dir, new Output('text'));
+  const files = new CertificateFiles(dir);
   const nowMs = Date.now() - daysAgo * DAY_MS;
   const authority = await Authority.create(await files.createKey('ca', false), nowMs);
   await files.createCertificate('ca', authority.certificate, false);

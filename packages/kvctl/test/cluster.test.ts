@@ -1,20 +1,19 @@
 /** Tests the parts of local clusters that need no process: layout, pid files, live view, status. */
+import { KvdError } from '@kvd/client';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { KvdError } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { decideLayout, type Layout, readLayout, writeLayout } from '../src/cluster/layout.js';
 import { changes, LiveView } from '../src/cluster/live-view.js';
 import { LocalCluster } from '../src/cluster/local-cluster.js';
-import { takeOwnership } from '../src/cluster/owner-file.js';
-import { readProcessFile, writeProcessFile } from '../src/cluster/process-file.js';
-import { openForStart } from '../src/commands/cluster.js';
+import { openForStart } from '../src/cluster/open.js';
+import { readProcessFile, takeOwnership, writeProcessFile } from '../src/cluster/process-file.js';
 import { findingsText, statusLine, statusTable, versionText } from '../src/commands/status.js';
 import { Context } from '../src/context.js';
-import { makeDirectory } from '../src/directory.js';
 import { exitCodeOf, refused, usage } from '../src/errors.js';
+import { makeDirectory } from '../src/io/files.js';
 import { askReplicas, type ReplicaReport } from '../src/replicas.js';
 import { serve } from './serve.js';
 

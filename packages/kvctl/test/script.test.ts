@@ -3,11 +3,10 @@ import type { KvdClient } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
 import t from 'tap';
 import { shield, splitFlags } from '../src/cli/operands.js';
+import { parseScript, ScriptError } from '../src/commands/run.js';
 import { parseBytes, printable } from '../src/io/bytes.js';
 import { readLines } from '../src/io/input.js';
-import { Executor } from '../src/script/executor.js';
-import { parseLine, parseOperation } from '../src/script/operations.js';
-import { parseScript, ScriptError } from '../src/script/script.js';
+import { Executor, parseLine, parseOperation } from '../src/script/operations.js';
 import { readWords, splitWords } from '../src/script/words.js';
 
 t.test('words are split as in a shell', async (t) => {

@@ -3,15 +3,16 @@
  * folder, so it can be killed at any time.
  */
 import { KvdError } from '@kvd/client';
-import type * as StoreModule from '@kvd/store';
-import type { ArchiveFolder } from '@kvd/store';
-import { setTimeout as pause } from 'node:timers/promises';
+import type { JsonFields } from '@kvd/protocol';
+import type { NewFile as ArchiveFile, ArchiveFolder, Base, Progress, Stretch } from '@kvd/store';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { fetchBytes } from '../backup/fetch-bytes.js';
-import { reasonOf, refused } from '../errors.js';
-import { BaseTaker, whyNewBase } from './base-taker.js';
+import type { Store } from '../backup/with-store.js';
+import { reasonOf, refused, unavailable } from '../errors.js';
+import type { Reach } from '../replicas.js';
 import { LogWriter } from './log-writer.js';
 import type { ArchiveFacts } from './metrics-port.js';
-import { type Source, Sources, type SourcesOptions } from './sources.js';
+import { type Source, Sources } from './sources.js';
 
 /** A replica that sends nothing for this long, not even that nothing is missing, is left for another one. */
 const SILENT_MS = 20_000;
@@ -22,12 +23,18 @@ const KEEP_UP_MS = 60_000;
  * the others have cut. The others go on cutting, so a longer wait may make the gap wider.
  */
 const GAP_PATIENCE_MS = 20_000;
+/** A log of this size is replayed within a minute or two. */
+const LOG_BYTES_MIN = 128 * 1024 * 1024;
+/** Time between two attempts to take a base. */
+const BASE_PAUSE_MS = 30_000;
+/** How often to look whether the log has reached a new base. */
+const BASE_POLL_MS = 100;
 
 const OLD = 'it runs a release of kvd before 0.3.0, which cannot be archived';
 
-export type Tell = (event: string, fields: Readonly<Record<string, unknown>>, words: string) => Promise<void>;
+export type Tell = (event: string, fields: JsonFields, words: string) => Promise<void>;
 
-export interface FollowerOptions extends SourcesOptions {
+export interface FollowerOptions extends Reach {
   readonly signal: AbortSignal;
   readonly tell: Tell;
   /** Moments older than this may be forgotten. */
@@ -35,12 +42,16 @@ export interface FollowerOptions extends SourcesOptions {
 }
 
 export class Follower {
-  readonly #store: typeof StoreModule;
+  readonly #store: Store;
   readonly #folder: ArchiveFolder;
   readonly #options: FollowerOptions;
   readonly #sources: Sources;
   readonly #log: LogWriter;
-  readonly #bases: BaseTaker;
+  /** The base of the present stretch. */
+  #base: Base | null;
+  #isTakingBase = false;
+  /** When the next base may be tried. */
+  #nextBaseMs = 0;
   #clusterId: string;
   #trouble = '';
   /** Was the user told of a replica since there was trouble? */
@@ -53,39 +64,33 @@ export class Follower {
   #keptUpMs = Number.NEGATIVE_INFINITY;
 
   private constructor(
-    store: typeof StoreModule,
+    store: Store,
     folder: ArchiveFolder,
     options: FollowerOptions,
-    known: { clusterId: string; log: LogWriter; bases: BaseTaker },
+    clusterId: string,
+    stretch: Stretch | null,
+    progress: Progress | null,
   ) {
     this.#store = store;
     this.#folder = folder;
     this.#options = options;
     this.#sources = new Sources(options);
-    this.#clusterId = known.clusterId;
-    this.#log = known.log;
-    this.#bases = known.bases;
+    this.#clusterId = clusterId;
+    this.#log = new LogWriter(store, folder, stretch, progress);
+    this.#base = stretch?.bases.at(-1) ?? null;
   }
 
   /** Looks at what the archive has. The caller holds the lock. */
-  static async open(
-    store: typeof StoreModule,
-    folder: ArchiveFolder,
-    options: FollowerOptions,
-  ): Promise<Follower> {
+  static async open(store: Store, folder: ArchiveFolder, options: FollowerOptions): Promise<Follower> {
     await folder.tidy();
     const clusterId = (await folder.clusterId()) ?? '';
     const last = clusterId === '' ? undefined : (await store.readArchive(folder)).stretches.at(-1);
-    return new Follower(store, folder, options, {
-      clusterId,
-      log: new LogWriter(store, folder, last ?? null, await folder.progress()),
-      bases: new BaseTaker(store, folder, last?.bases.at(-1) ?? null),
-    });
+    return new Follower(store, folder, options, clusterId, last ?? null, await folder.progress());
   }
 
   get facts(): ArchiveFacts {
     const { progress } = this.#log;
-    const { last } = this.#bases;
+    const last = this.#base;
     const newestMs = last === null ? this.#withoutBaseMs : (progress?.completeMs ?? last.wallMs);
     return {
       behindMs: Math.max(0, Date.now() - newestMs),
@@ -137,7 +142,7 @@ export class Follower {
     this.#log.next = null;
     this.#gaps += 1;
     this.#withoutBaseMs = Date.now();
-    this.#bases.reset();
+    this.#forgetBase();
     const who =
       silent.length === 0
         ? `no replica has slot ${next} any more`
@@ -192,8 +197,9 @@ export class Follower {
     }
     this.#isFollowing = true;
     this.#trouble = '';
-    const why = whyNewBase(this.#bases.last, { version, logBytes: this.#log.bytes });
-    if (why !== '' && this.#bases.mayTry) void this.#takeBase(source, why);
+    const why = whyNewBase(this.#base, version, this.#log.bytes);
+    if (why !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
+      void this.#takeBase(source, why);
     if (this.#keepingUp === null && performance.now() - this.#keptUpMs >= KEEP_UP_MS)
       this.#keepingUp = this.#keepUp();
   }
@@ -203,8 +209,8 @@ export class Follower {
     try {
       const { savedThrough } = this.#log;
       const slot = await this.#store.keepUpArchive(this.#folder, keepMs);
-      if (slot < savedThrough && this.#bases.last !== null) {
-        this.#bases.reset();
+      if (slot < savedThrough && this.#base !== null) {
+        this.#forgetBase();
         await tell(
           'missing',
           { slot },
@@ -218,20 +224,45 @@ export class Follower {
     this.#keepingUp = null;
   }
 
+  #forgetBase(): void {
+    this.#base = null;
+    this.#nextBaseMs = 0;
+  }
+
+  /** Takes a new base, beside the log that goes on. */
   async #takeBase({ address }: Source, why: string): Promise<void> {
-    const { timeoutMs, tls, signal, tell } = this.#options;
+    const { signal, tell } = this.#options;
+    const [store, log] = [this.#store, this.#log];
+    this.#isTakingBase = true;
+    const decoder = new store.BackupDecoder();
+    let file: ArchiveFile | undefined;
     try {
-      const base = await this.#bases.take(address, { timeoutMs, tls, signal }, this.#log);
-      this.#log.bytes = 0;
-      const { slot, revision, bytes } = base;
+      file = await this.#folder.begin('base');
+      for await (const bytes of fetchBytes(address, '/v1/snapshot?archive=true', this.#options)) {
+        decoder.push(bytes);
+        await file.write(bytes);
+      }
+      const { appliedThrough: slot } = decoder.finish().header.head;
+      // Waits until the log reaches the base. A base beyond its end would look like a gap.
+      while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
+      if (slot + 1 < log.first) throw unavailable('the log began anew meanwhile');
+      const name = store.baseName(slot);
+      await file.commit(name);
+      this.#base = await store.readBase(this.#folder, { name, slot });
+      log.bytes = 0;
+      const { revision, bytes } = this.#base;
       await tell(
         'base',
         { slot, revision, bytes, why },
         `new base at revision ${revision}, ${bytes} bytes: ${why}`,
       );
     } catch (error) {
+      await file?.drop().catch(() => undefined);
       const reason = isOfDisk(error) ? `${this.#folder.path}: ${reasonOf(error)}` : reasonOf(error);
       if (!signal.aborted) await tell('no-base', { reason }, `no new base: ${reason}`);
+    } finally {
+      this.#isTakingBase = false;
+      this.#nextBaseMs = performance.now() + BASE_PAUSE_MS;
     }
   }
 
@@ -240,11 +271,19 @@ export class Follower {
     if (reason !== this.#trouble) await tell('waiting', { reason }, `waits: ${reason}`);
     this.#trouble = reason;
     this.#isFollowing = false;
-    await pause(RETRY_MS, undefined, { signal }).catch(() => undefined);
+    await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
   }
 }
 
 /** Did the disk of the archive fail? Errors of the network come as those of kvctl. */
 function isOfDisk(error: unknown): boolean {
   return error instanceof Error && 'syscall' in error;
+}
+
+/** Why a new base is needed; empty: it is not. `version` is that of the replica, `logBytes` count since the last base. */
+function whyNewBase(last: Base | null, version: string, logBytes: number): string {
+  if (last === null) return 'the log begins here';
+  // Corrected code may make another state of the same log.
+  if (last.version !== version) return `kvd ${version} goes on after ${last.version}`;
+  return logBytes > Math.max(LOG_BYTES_MIN, last.bytes) ? 'it is cheaper than to replay the log' : '';
 }

@@ -1,6 +1,6 @@
 /** Gathers what was chosen, and writes a part of the archive every few seconds. */
-import type * as StoreModule from '@kvd/store';
 import type { ArchiveFolder, PartBuilder, Progress, ReadItem, Stretch } from '@kvd/store';
+import type { Store } from '../backup/with-store.js';
 
 /** How often a part is written. At most so much of the latest changes is missing from the archive. */
 const PART_MS = 3_000;
@@ -27,7 +27,7 @@ export class LogWriter {
   #revision = 0;
 
   constructor(
-    private readonly store: typeof StoreModule,
+    private readonly store: Store,
     private readonly folder: ArchiveFolder,
     /** Where the archive ends; null: it is new. */
     stretch: Stretch | null,

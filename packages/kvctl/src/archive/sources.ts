@@ -1,12 +1,5 @@
 /** Finds the replica whose log an archive reads, as leaders and members change. */
-import type { TlsDialler } from '@kvd/client';
-import { askReplicas, numberOf, type ReplicaReport, textOf } from '../replicas.js';
-
-export interface SourcesOptions {
-  readonly endpoints: readonly string[];
-  readonly timeoutMs: number;
-  readonly tls: TlsDialler | null;
-}
+import { askReplicas, numberOf, type Reach, type ReplicaReport, textOf } from '../replicas.js';
 
 export interface Source {
   readonly address: string;
@@ -29,12 +22,12 @@ const SHUNNED_MS = 30_000;
 const BEHIND_SLOTS = 1_000;
 
 export class Sources {
-  readonly #options: SourcesOptions;
+  readonly #options: Reach;
   /** The members as they were last seen. They are asked when none of the endpoints answers. */
   #members: readonly string[] = [];
   readonly #failedMs = new Map<string, number>();
 
-  constructor(options: SourcesOptions) {
+  constructor(options: Reach) {
     this.#options = options;
   }
 

@@ -1,12 +1,10 @@
 /** Asks a replica for a backup (GET /v1/snapshot) or its log (GET /v1/log), and yields the bytes as they arrive. */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { readErrorJson, tokenHeaders, whyNoKvd } from '@kvd/protocol';
+import { readErrorJson, whyNoKvd } from '@kvd/protocol';
 import { once } from 'node:events';
-import http, { type IncomingMessage } from 'node:http';
-import https from 'node:https';
+import type { IncomingMessage } from 'node:http';
 import { unavailable } from '../errors.js';
-import { notKvd } from '../http.js';
-import { ownToken } from '../rights/own-token.js';
+import { bodyOf, fieldsIn, notKvd, openRequest } from '../http.js';
 
 export interface FetchOptions {
   /** Time for the replica to catch up with the cluster. */
@@ -26,7 +24,6 @@ const BEGIN_GRACE_MS = 1_000;
 /** The transfer fails when the replica sends nothing for this long. */
 const STALL_MS = 30_000;
 const BYTES_TYPE = 'application/octet-stream';
-const ERROR_BYTES_MAX = 64 * 1024;
 
 /**
  * Yields the whole answer, or throws, perhaps in its middle.
@@ -38,13 +35,10 @@ export async function* fetchBytes(
   { timeoutMs, signal, tls }: FetchOptions,
 ): AsyncGenerator<Buffer> {
   const beginMs = BEGIN_FACTOR * timeoutMs + BEGIN_GRACE_MS;
-  const url = `${tls === null ? 'http' : 'https'}://${address}${target}`;
-  const request = (tls === null ? http : https).request(url, {
-    headers: { ...tokenHeaders(ownToken()), 'Kvd-Timeout-Ms': String(timeoutMs) },
-    agent: false,
+  const request = openRequest(address, target, tls, {
+    headers: { 'Kvd-Timeout-Ms': timeoutMs },
     signal,
     timeout: beginMs,
-    ...tls?.(),
   });
   let begun = false;
   let hasBytes = false;
@@ -72,16 +66,8 @@ export async function* fetchBytes(
 }
 
 async function refusalOf(response: IncomingMessage, address: string): Promise<Error> {
-  let body = '';
-  for await (const bytes of response) {
-    body += String(bytes);
-    if (body.length > ERROR_BYTES_MAX) break;
-  }
-  try {
-    const error = readErrorJson(JSON.parse(body));
-    if (error !== null) return new KvdError(error.code, `${address}: ${error.message}`, 'not-done');
-  } catch {
-    // The error below tells: this is no kvd, or one too old to have snapshots.
-  }
+  const error = readErrorJson(fieldsIn(await bodyOf(response).catch(() => '')));
+  if (error !== null) return new KvdError(error.code, `${address}: ${error.message}`, 'not-done');
+  // This is no kvd, or one too old to have snapshots.
   return new Error(notKvd({ status: response.statusCode ?? 0 }));
 }

@@ -104,11 +104,10 @@ export class Authority {
 
   /** Returns this CA with a certificate that ends later. */
   async renewed(nowMs: number): Promise<Authority> {
-    const { certificate } = this;
-    const untilMs = nowMs + CA_DAYS * DAY_MS;
+    const { certificate, signer } = this;
     return new Authority(
-      await this.#signAgain(certificate, certificate.publicKey, nowMs, untilMs),
-      this.signer,
+      await this.#signAgain(certificate, certificate.publicKey, nowMs, nowMs + CA_DAYS * DAY_MS),
+      signer,
     );
   }
 

@@ -2,10 +2,11 @@
 import { commonNameIn, isForServers, namesIn } from '@kvd/protocol';
 import type { X509Certificate } from 'node:crypto';
 import { isIPv6 } from 'node:net';
+import { HOUR_MS } from '../cli/option-kinds.js';
+import { counted } from '../io/bytes.js';
 import { shortIPv6 } from './names.js';
 
 export const DAY_MS = 86_400_000;
-const HOUR_MS = 3_600_000;
 
 export interface CertificateFacts {
   /** A certificate for clients only is a client's. All others are of hosts, unless they are of a CA. */
@@ -70,9 +71,9 @@ function timeText(iso: string): string {
 }
 
 function spanText(ms: number): string {
-  const [count, unit] =
-    ms < 2 * DAY_MS ? [Math.floor(ms / HOUR_MS), 'hour'] : [Math.floor(ms / DAY_MS), 'day'];
-  return `${count} ${unit}${count === 1 ? '' : 's'}`;
+  return ms < 2 * DAY_MS
+    ? counted(Math.floor(ms / HOUR_MS), 'hour')
+    : counted(Math.floor(ms / DAY_MS), 'day');
 }
 
 function nameIn(distinguishedName = ''): string {

@@ -6,20 +6,40 @@ import { certificatesIn } from '@kvd/protocol';
 import { createPrivateKey, generateKeyPairSync, type KeyObject, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { openSink } from '../backup/backup-sink.js';
 import { reasonOf, refused } from '../errors.js';
-import type { Output } from '../io/output.js';
+import { NewFile } from '../io/files.js';
+import type { Authority } from './authority.js';
 
 /** The name of the CA's own files. */
 export const CA = 'ca';
 const KEY_MODE = 0o600;
 const CERTIFICATE_MODE = 0o644;
 
+/** Its library takes long to load. */
+const signing = () => import('./authority.js');
+
 export class CertificateFiles {
-  constructor(
-    readonly dir: string,
-    private readonly out: Output,
-  ) {}
+  constructor(readonly dir: string) {}
+
+  /** Makes a CA. If a crash has left its key, the CA gets that key. */
+  async createAuthority(nowMs: number): Promise<Authority> {
+    const key = this.readKey(CA) ?? (await this.createKey(CA, false));
+    const authority = await (await signing()).Authority.create(key, nowMs);
+    await this.createCertificate(CA, authority.certificate, false);
+    return authority;
+  }
+
+  /** @throws CliError refused when there is no CA with its key */
+  async openAuthority(): Promise<Authority> {
+    const file = this.certificateFile(CA);
+    if (!this.hasCertificate(CA)) throw refused(`${this.dir} has no CA: there is no ca.pem`);
+    const certificate = this.readCertificate(CA);
+    if (!certificate?.ca) throw refused(`${file} does not begin with the certificate of a CA`);
+    const key = this.readKey(CA);
+    if (key === null) throw refused(`${this.keyFile(CA)} is missing, and without it the CA cannot sign`);
+    if (!certificate.checkPrivateKey(key)) throw refused(`${this.keyFile(CA)} is not the key of ${file}`);
+    return (await signing()).Authority.open(certificate, key);
+  }
 
   certificateFile(name: string): string {
     return path.join(this.dir, `${name}.pem`);
@@ -89,13 +109,12 @@ export class CertificateFiles {
   }
 
   async #write(file: string, text: string, overwrite: boolean, mode: number): Promise<void> {
-    const sink = await openSink(file, overwrite, this.out, mode);
+    const sink = await NewFile.open(file, overwrite, mode);
     try {
       await sink.write(Buffer.from(text));
       await sink.commit();
-    } catch (error) {
-      await sink.discard();
-      throw error;
+    } finally {
+      await sink.close();
     }
   }
 }

@@ -2,27 +2,38 @@
  * Every command of kvctl, in the order in which --help lists them.
  *
  * To add a command:
- * 1. Write what it does in ../commands/NAME.ts: a function of a Context and its arguments that returns an exit code.
- * 2. Add a row for it in define/, and describe the command in docs/KVCTL.md.
+ * 1. Add its row to a table in ../commands, or a new table here. What takes long to load is imported when it runs.
+ * 2. Describe it in docs/KVCTL.md.
  * 3. Add rows for its options to test/options.test.ts, which fails without them.
  */
-import { EXIT } from '../errors.js';
+import { ARCHIVE } from '../commands/archive.js';
+import { ACCESS } from '../commands/auth.js';
+import { CERT } from '../commands/cert.js';
+import { CHAOS } from '../commands/chaos.js';
+import { CLUSTER } from '../commands/cluster.js';
+import { HISTORY } from '../commands/history.js';
+import { KEY_COMMANDS } from '../commands/kv.js';
+import { LOAD } from '../commands/load.js';
+import { LEASES } from '../commands/lock.js';
+import { RECOVERY } from '../commands/recover.js';
+import { SCRIPTS } from '../commands/run.js';
+import { SNAPSHOT } from '../commands/snapshot.js';
+import { JOURNAL, WATCH } from '../commands/watch.js';
 import { readVersion } from '../paths.js';
-import { ownShell, SCRIPTS as COMPLETION, SHELL_NAMES } from './completion-scripts.js';
-import { ACCESS } from './define/access.js';
-import { BACKUPS, RECOVERY } from './define/backups.js';
-import { CLUSTER } from './define/cluster.js';
-import { DATA, SCRIPTS } from './define/data.js';
+import { COMPLETION, ownShell, SHELL_NAMES } from './completion-scripts.js';
 import { ASKS } from './define/globals.js';
-import { LOAD } from './define/load.js';
 import { MEMBER } from './define/member.js';
 import { QUEUE } from './define/queue.js';
-import { CHAOS, TRIALS } from './define/trials.js';
+import { TRIALS } from './define/trials.js';
 import { oneOf } from './option-kinds.js';
-import { command, nameOf, type AnyRow, type Rows } from './table.js';
+import { type AnyRow, command, commandName, type Rows } from './table.js';
 
 export const COMMANDS: Rows = {
-  ...DATA,
+  ...KEY_COMMANDS,
+  ...WATCH,
+  ...LEASES,
+  ...HISTORY,
+  ...JOURNAL,
   ...QUEUE,
   ...SCRIPTS,
   ...LOAD,
@@ -33,7 +44,9 @@ export const COMMANDS: Rows = {
     run: async (context) => (await import('../commands/status.js')).status(context),
   }),
   ...MEMBER,
-  ...BACKUPS,
+  ...SNAPSHOT,
+  ...ARCHIVE,
+  ...CERT,
   ...ACCESS,
   ...CHAOS,
   ...CLUSTER,
@@ -46,7 +59,6 @@ export const COMMANDS: Rows = {
     run: async ({ out }) => {
       const version = readVersion();
       await out.result({ version }, version);
-      return EXIT.done;
     },
   }),
   'completion [shell]': command({
@@ -62,7 +74,6 @@ export const COMMANDS: Rows = {
     more: 'Its first line says where it belongs.',
     run: async ({ out }, { shell }) => {
       await out.write(COMPLETION[shell || ownShell()]);
-      return EXIT.done;
     },
   }),
 };
@@ -87,7 +98,7 @@ export const GROUPS: Readonly<Record<string, string>> = {
 /** `kvctl chaos` is the name of `kvctl chaos show`, too. */
 const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyRow]> = new Map(
   Object.entries(COMMANDS).flatMap(([words, row]) =>
-    [nameOf(words), ...(row.isDefault ? [words.split(' ', 1)[0] ?? ''] : [])].map((name) => [
+    [commandName(words), ...(row.isDefault ? [words.split(' ', 1)[0] ?? ''] : [])].map((name) => [
       name,
       [words, row],
     ]),

@@ -35,9 +35,9 @@ end
 complete -c kvctl -f -a '(__kvctl_complete)'
 `;
 
-export const SCRIPTS = { bash, zsh, fish } as const;
-export type ShellName = keyof typeof SCRIPTS;
-export const SHELL_NAMES = Object.keys(SCRIPTS) as ShellName[];
+export const COMPLETION = { bash, zsh, fish } as const;
+export type ShellName = keyof typeof COMPLETION;
+export const SHELL_NAMES = Object.keys(COMPLETION) as ShellName[];
 
 /** The shell to complete for when none is named: the user's own. */
 export function ownShell({ SHELL = '' }: NodeJS.ProcessEnv = process.env): ShellName {

@@ -2,6 +2,7 @@
  * Tells options from operands: keys, values, files, and the program to run. yargs takes every word that
  * begins with a dash for an option, so operands that begin with one are shielded from it. Pure.
  */
+import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
 import { commandNamed } from './commands.js';
 import { VALUED } from './define/globals.js';
@@ -111,29 +112,26 @@ export function commandOf(words: readonly string[]): Named {
  * Makes the program to run the argument `program`. yargs has put it into an earlier positional when one was
  * left out.
  */
-export function takeProgram(args: object): void {
-  const typed: unknown = Reflect.get(args, '_');
-  if (!Array.isArray(typed) || takesProgram(typed.join(' ')) === undefined) return;
-  const words = POSITIONALS.map((name) => [name, Reflect.get(args, name) as unknown] as const);
-  const [name, joined] = words.find(([, word]) => typeof word === 'string' && word.startsWith(PROGRAM)) ?? [];
-  const last = words.at(-1)?.[1];
-  if (name !== 'program' && typeof last === 'string')
-    throw usage(`unexpected word '${plainText(last)}'; a program to run comes after --`);
+export function takeProgram(args: Arguments): void {
+  if (takesProgram(args._.join(' ')) === undefined) return;
+  const name = POSITIONALS.find((each) => String(args[each]).startsWith(PROGRAM));
+  if (name !== 'program' && typeof args['program'] === 'string')
+    throw usage(`unexpected word '${plainText(args['program'])}'; a program to run comes after --`);
   if (name === 'name') throw usage('the name is missing before --');
-  if (name !== undefined) Reflect.deleteProperty(args, name);
-  Reflect.set(args, 'program', typeof joined === 'string' ? joined.slice(PROGRAM.length).split(SHIELD) : []);
+  const words = name === undefined ? [] : String(args[name]).slice(PROGRAM.length).split(SHIELD);
+  if (name !== undefined) delete args[name];
+  args['program'] = words;
 }
 
-const POSITIONALS = ['key', 'name', 'value', 'program'] as const;
+const POSITIONALS = ['key', 'name', 'value', 'program'];
 
 /** Restores the arguments as they were typed. */
-export function unshield(args: object): void {
-  for (const [name, value] of Object.entries(args)) {
-    Reflect.set(args, name, Array.isArray(value) ? value.map(unshielded) : unshielded(value));
-  }
+export function unshield(args: Arguments): void {
+  for (const [name, value] of Object.entries(args)) args[name] = unshielded(value);
 }
 
 function unshielded(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(unshielded);
   return typeof value === 'string' && value.startsWith(SHIELD) ? value.slice(SHIELD.length) : value;
 }
 
@@ -143,9 +141,9 @@ export function plainText(text: string): string {
 }
 
 /** The first word that looks like an option and is not `known`. */
-export function findUnknown(shielded: readonly string[], known: object): string | undefined {
+export function findUnknown(shielded: readonly string[], known: readonly string[]): string | undefined {
   return shielded.find((word) => {
     const [, no = '', name = ''] = /^--?(no-)?([^=]+)/.exec(word) ?? [];
-    return name !== '' && !Object.hasOwn(known, name) && !Object.hasOwn(known, no + name);
+    return name !== '' && !known.includes(name) && !known.includes(no + name);
   });
 }

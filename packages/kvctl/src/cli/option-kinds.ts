@@ -1,5 +1,6 @@
 /** The kinds of options and operands that commands have, and how each is read. */
-import { parseLease } from '@kvd/protocol';
+import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, parseLease, parseTime } from '@kvd/protocol';
+import { statSync } from 'node:fs';
 import type { Options } from 'yargs';
 import { usage } from '../errors.js';
 
@@ -112,4 +113,40 @@ export function leaseOf(given: string, name: string): number {
   const lease = parseLease(given);
   if (lease === null) throw usage(`${name}: '${given}' is not the number of a lease`);
   return lease;
+}
+
+/** @param instead the option for a revision, which goes without this one */
+export const at = (describe: string, instead = 'revision'): Kind<number | undefined> => {
+  const { yargs } = read(describe, momentOf);
+  return { yargs: (name) => ({ ...yargs(name), conflicts: instead }) };
+};
+
+export const scratch = read(
+  'bring the state of the archive back in this folder [the temporary directory]',
+  folderOf,
+);
+
+function momentOf(given: string, name: string): number {
+  const ms = parseTime(given);
+  if (ms === null) throw usage(`${name}: '${given}' is no time such as 2026-01-31T12:00:00Z`);
+  return ms;
+}
+
+function folderOf(given: string): string {
+  if (statSync(given, { throwIfNoEntry: false })?.isDirectory() === true) return given;
+  throw usage(`--scratch: there is no folder ${given}`);
+}
+
+/** The time to live of a lease, which is typed in seconds, in ms. */
+export const ttlOf = (given: string, name = '--ttl'): number =>
+  secondsAsMs(name, given, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
+
+export const HOUR_MS = 3_600_000;
+export const HOURS_MAX = 1_000_000;
+const UNITS_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: HOUR_MS, d: 24 * HOUR_MS };
+
+/** Reads a span of time such as 30d, in ms. 0 when it is none. */
+export function spanOf(given: string): number {
+  const [, count = '', unit = ''] = /^(\d{1,6})([smhd])$/.exec(given) ?? [];
+  return Number(count) * (UNITS_MS[unit] ?? 0);
 }

@@ -1,10 +1,8 @@
-/**
- * Reads the members of a new cluster, written as for kvd --peers: ID=HOST:PORT,… where a witness ends in
- * /witness.
- */
+/** Reads the options of commands that make a new cluster. Its members are written as for kvd --peers. */
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { SeedMember } from '@kvd/store';
 import { usage } from '../errors.js';
+import { number, readOr, text } from './option-kinds.js';
 
 export const REPLICA_ID_MAX = 2 ** 31 - 1;
 const ENTRY = /^(\d{1,10})=([^\s,/=]+):(\d{1,5})$/;
@@ -41,3 +39,20 @@ function parseMember(part: string): SeedMember {
     throw usage(`--peers: '${part}' is not ID=HOST:PORT`);
   return { replicaId, address: `${host}:${Number(port)}`, role: isWitness ? 'witness' : 'voter' };
 }
+
+/** A cluster can be stepped above this only once. */
+const REVISION_STEP_MAX = 2 ** 52;
+
+export const NEW_CLUSTER = {
+  data: text('create replica-1, replica-2, … in this new or empty directory (required)'),
+  peers: readOr(
+    'name the members, ID=HOST:PORT,…; a witness ends in /witness (required)',
+    undefined,
+    parseMembers,
+  ),
+  'revision-step': number(
+    'begin this many revisions above the old cluster [1000000000]',
+    1,
+    REVISION_STEP_MAX,
+  ),
+};

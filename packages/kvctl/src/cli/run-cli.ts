@@ -1,16 +1,14 @@
 /** Parses the command line of kvctl and runs the command. Which commands there are is in commands.ts. */
-import type { Argv } from 'yargs';
-import yargs from 'yargs';
-import { Context, DEFAULT_ENDPOINT, type GlobalArgs, withHint } from '../context.js';
+import yargs, { type Arguments, type Argv } from 'yargs';
+import { Context, type GlobalArgs, withHint } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { readVersion } from '../paths.js';
 import { COMMANDS, GROUPS } from './commands.js';
-import { defineGlobals } from './define/globals.js';
-import { refuseIdle, usedBy } from './global-options.js';
-import { completeKeys, isBeforeKey } from './key-completion.js';
+import { completeKeys, isBeforeKey } from './completion.js';
+import { defineGlobals, GLOBALS } from './define/globals.js';
 import { commandOf, findUnknown, plainText, shield, splitFlags, takeProgram, unshield } from './operands.js';
-import { type AnyRow, defineRows } from './table.js';
-import { helpAmidWords, missingOperand, operandsGiven, unknownOption, usageMessage } from './usage-errors.js';
+import { type AnyRow, dashed, defineRows, type RunRow } from './table.js';
+import { helpAmidWords, refuseIdle, unknownOption, usageMessage, usedBy } from './usage-errors.js';
 
 const HELP_COLUMNS_MAX = 80;
 /** The first word of what a completion script asks. */
@@ -31,131 +29,68 @@ export async function runCli(
   contextOf: ContextOf = (args) => new Context(args),
   inherited: readonly string[] = [],
 ): Promise<ExitCode> {
-  let exitCode: ExitCode = EXIT.done;
-  const onDone = (code: ExitCode): void => {
-    exitCode = code;
-  };
-  if (argv[0] === COMPLETE) {
-    await complete(argv, contextOf);
-    return exitCode;
-  }
+  if (argv[0] === COMPLETE) return complete(argv, contextOf);
   const [own, kvdFlags] = splitFlags(argv);
   const words = shield(own);
+  let exitCode: ExitCode = EXIT.done;
+  const cli = makeCli(words, async (row, args) => {
+    keepLast(args, row);
+    takeProgram(args);
+    refuseIdle(words, args, row);
+    unshield(args);
+    const context = contextOf(args);
+    try {
+      exitCode = (await row.run(context, args, { runCli, kvdFlags })) ?? EXIT.done;
+    } catch (error) {
+      throw withHint(error, context);
+    }
+  });
   let help = '';
-  let refusal: string | null = null;
-  try {
-    await makeCli(onDone, words, kvdFlags, contextOf).parseAsync(
-      [...inherited, ...words],
-      {},
-      (_error, args, output) => {
-        help = output;
-        refusal = output === '' ? null : helpAmidWords(args._.map(String));
-        if (refusal !== null && args['help'] === true && args.output !== 'json')
-          process.stderr.write(`${output}\n\n`);
-      },
-    );
-  } catch (error) {
-    if (!(error instanceof MissingOperand)) throw error;
-    const { command, given } = error;
-    throw usage(missingOperand(command, given, await usageLineOf(command, contextOf)));
+  const args = await cli.parseAsync([...inherited, ...words], {}, (_error, _args, output) => {
+    help = output;
+  });
+  if (help === '') return exitCode;
+  const refusal = helpAmidWords(args._.map(String));
+  if (refusal !== null) {
+    if (args['help'] === true && args.output !== 'json') process.stderr.write(`${help}\n\n`);
+    throw usage(refusal);
   }
-  if (refusal !== null) throw usage(refusal);
-  if (help !== '') process.stdout.write(`${help}\n`);
+  process.stdout.write(`${help}\n`);
   return exitCode;
 }
 
-class MissingOperand extends Error {
-  constructor(
-    readonly command: string,
-    /** The number of operands that were typed. */
-    readonly given: number,
-  ) {
-    super('an operand is missing');
-  }
-}
-
-/** The first line of the help of a command, as `kvctl put <key> <value>`. */
-async function usageLineOf(command: string, contextOf: ContextOf): Promise<string> {
-  const asked = [...command.split(' '), '--help'];
-  let help = '';
-  await makeCli(() => undefined, asked, undefined, contextOf).parseAsync(
-    asked,
-    {},
-    (_error, _args, output) => {
-      help = output;
-    },
-  );
-  return (help.split('\n\n')[0] ?? '').replaceAll(/\s+/g, ' ');
-}
-
 /** Prints what the last word may become: a key of the cluster, or what yargs knows. */
-async function complete(argv: readonly string[], contextOf: ContextOf): Promise<void> {
+async function complete(argv: readonly string[], contextOf: ContextOf): Promise<ExitCode> {
   const words = argv.slice(2);
-  const keys = await keysFor(words, contextOf);
-  if (keys.length > 0) {
-    process.stdout.write(`${keys.join('\n')}\n`);
-    return;
-  }
+  const keys = await keysFor(words, contextOf).catch(() => []);
   // yargs would take dashes alone for an operand or the separator. Here they begin an option.
-  const asked = argv.map((word, index) =>
-    index === argv.length - 1 && /^--?$/.test(word) ? `${word}_` : word,
-  );
-  await makeCli(() => undefined, words, undefined, contextOf).parseAsync(asked);
+  const asked = argv.with(-1, argv.at(-1)?.replace(/^--?$/, '$&_') ?? '');
+  if (keys.length > 0) process.stdout.write(`${keys.join('\n')}\n`);
+  else await makeCli(words, async () => undefined).parseAsync(asked);
+  return EXIT.done;
 }
 
-/** The keys that the last word may become. Empty when it is no key, or when no cluster answers. */
+/** The keys that the last word may become. Empty when it is no key. @throws when no cluster answers */
 async function keysFor(words: readonly string[], contextOf: ContextOf): Promise<readonly string[]> {
   const typed = words.at(-1) ?? '';
   const { end } = commandOf(words);
   if (typed.startsWith('-') || !isBeforeKey(words.slice(end - 1, -1))) return [];
-  // Reads only the options that say where the cluster is and how keys are written.
-  const asked = yargs(words.slice(0, -1)).option('endpoints', { alias: 'e', type: 'string' });
-  const { endpoints, tlsCa, tlsCert, tlsKey, hex, base64 } = await asked
-    .string(['tls-ca', 'tls-cert', 'tls-key'])
-    .boolean(['hex', 'base64'])
+  // Reads only the global options, which say where the cluster is and how keys are written.
+  const given = await defineGlobals(yargs(words.slice(0, -1)), GLOBALS)
     .help(false)
     .version(false)
+    .fail(false)
     .parseAsync();
-  const context = contextOf({
-    endpoints: endpoints || process.env.KVCTL_ENDPOINTS || DEFAULT_ENDPOINT,
-    tlsCa: tlsCa ?? process.env.KVCTL_TLS_CA,
-    tlsCert: tlsCert ?? process.env.KVCTL_TLS_CERT,
-    tlsKey: tlsKey ?? process.env.KVCTL_TLS_KEY,
-    output: 'text',
-    timeout: COMPLETION_MS,
-    consistency: 'stale',
-    ...(hex === true ? { hex } : {}),
-    ...(base64 === true ? { base64 } : {}),
-  });
-  try {
-    return await context.withClient((client) => completeKeys(client, typed, context.encoding));
-  } catch {
-    return [];
-  }
+  const context = contextOf({ ...given, timeout: COMPLETION_MS, consistency: 'stale' });
+  return context.withClient((client) => completeKeys(client, typed, context.encoding));
 }
 
-/** Makes the parser of `argv` (shielded). `onDone` gets the exit code of the command that ran. */
-function makeCli(
-  onDone: (exitCode: ExitCode) => void,
-  argv: readonly string[],
-  kvdFlags: readonly string[] | undefined,
-  contextOf: ContextOf,
-): Argv<GlobalArgs> {
-  const handler = (row: AnyRow) => async (args: GlobalArgs) => {
-    keepLast(args, row);
-    takeProgram(args);
-    refuseIdle(argv, args);
-    unshield(args);
-    const context = contextOf(args);
-    try {
-      onDone(await row.run(context, args, { runCli, kvdFlags }));
-    } catch (error) {
-      throw withHint(error, context);
-    }
-  };
-  /** The words that yargs has seen, the command among them. */
-  let words: readonly string[] = [];
-  const cli = defineGlobals(withPlainHelp(yargs().locale('en')), usedBy(commandOf(argv).words.join(' ')))
+/** Makes the parser of `argv` (shielded). It calls `run` for the command. */
+function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
+  /** The command and its operands, once yargs has seen them. Some errors come before that. */
+  let { words } = commandOf(argv);
+  const name = words.join(' ');
+  const cli = defineGlobals(withPlainHelp(yargs().locale('en')), usedBy(name))
     .scriptName('kvctl')
     .usage('$0 COMMAND [OPTIONS]\n\nReads and changes the keys of a kvd cluster, and runs clusters.')
     .parserConfiguration({
@@ -180,35 +115,37 @@ function makeCli(
         'KVCTL_PRINCIPAL, KVCTL_HISTORY. See docs/KVCTL.md.',
     )
     .middleware(({ _: typed }) => {
-      words = typed.map((word) => plainText(String(word)));
+      if (typed.length > 0) words = typed.map((word) => plainText(String(word)));
     }, true)
-    .fail((message, error) => {
+    .fail((message: string | null, error: Error | undefined) => {
       // A command's failure comes as it was thrown, an option's comes as an error of yargs.
       if (error !== undefined && error.name !== 'YError') throw error;
-      const isAboutWords = /^(Unknown argument|Not enough non-option)/.test(message ?? '');
-      const unknown = isAboutWords && cli.parsed ? findUnknown(argv, cli.parsed.aliases) : undefined;
-      if (unknown !== undefined) {
-        const names = Object.keys(cli.parsed ? cli.parsed.aliases : {});
-        const known = names.filter((name) => !/[A-Z]/.test(name));
-        throw usage(unknownOption(unknown, commandOf(argv).words.join(' '), known));
-      }
-      const given = operandsGiven(message ?? '');
-      if (given !== null) throw new MissingOperand(commandOf(argv).words.join(' '), given);
-      // Some errors come before the middleware has run.
-      const typedWords = words.length > 0 ? words : commandOf(argv).words;
-      throw usage(usageMessage(plainText(message ?? error?.message ?? ''), typedWords));
+      const said = plainText(message ?? error?.message ?? '');
+      const known: string[] = cli.parsed ? Object.keys(cli.parsed.aliases) : [];
+      const unknown = /^(Unknown argument|Not enough non-option)/.test(said)
+        ? findUnknown(argv, known)
+        : undefined;
+      throw usage(
+        unknown === undefined
+          ? usageMessage(said, words)
+          : unknownOption(
+              unknown,
+              name,
+              known.filter((each) => !/[A-Z]/.test(each)),
+            ),
+      );
     });
-  defineRows(cli, COMMANDS, GROUPS, handler);
+  defineRows(cli, COMMANDS, GROUPS, run);
   return cli;
 }
 
 /** Keeps the last value of each argument that is no list, where the parser has kept all. */
-function keepLast(args: object, { has = {} }: AnyRow): void {
+function keepLast(args: Arguments, { has = {} }: AnyRow): void {
   for (const [name, value] of Object.entries(args)) {
-    const kind = has[name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)];
+    const kind = has[dashed(name)];
     // What is read with a function of its own is what that has made of it.
     if (Array.isArray(value) && name !== '_' && !kind?.isList && kind?.yargs('').coerce === undefined)
-      Reflect.set(args, name, value.at(-1));
+      args[name] = value.at(-1);
   }
 }
 

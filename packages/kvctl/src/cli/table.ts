@@ -1,8 +1,8 @@
 /**
- * The table of commands: each has one row, and help, parsing, completion and the use of global options follow from it.
- * The rows are in define/.
+ * The table of commands: each has one row, with its words, its options and what it does. Help, parsing, completion and
+ * the types of its arguments follow from the row. commands.ts lists all rows.
  */
-import type { Argv } from 'yargs';
+import type { Arguments, Argv } from 'yargs';
 import type { Context, GlobalArgs } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import type { GlobalOption } from './define/globals.js';
@@ -14,14 +14,9 @@ type Kinds = Readonly<Record<string, Kind<unknown>>>;
 
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
 /** What the command gets: the values by the names of its kinds, as in keepLease for --keep-lease. */
-type Args<K extends Kinds> = { readonly [N in keyof K as Camel<N>]: K[N] extends Kind<infer T> ? T : never };
-
-/** Runs a command of kvctl from its words. */
-export type RunCommand = (
-  words: readonly string[],
-  contextOf: (args: GlobalArgs) => Context,
-  inherited: readonly string[],
-) => Promise<ExitCode>;
+export type Args<K extends Kinds> = {
+  readonly [N in keyof K as Camel<N>]: K[N] extends Kind<infer T> ? T : never;
+};
 
 /** `runCli` is for the shell, `kvdFlags` are the words after -- of `kvctl cluster up`. */
 export interface Parts {
@@ -29,25 +24,30 @@ export interface Parts {
   readonly kvdFlags: readonly string[] | undefined;
 }
 
-interface Row<K extends Kinds = Kinds> {
+interface Row<K extends Kinds, A = Args<K>> {
   readonly about: string;
   /** The global options that have an effect, in any form of the command. */
   readonly uses: readonly GlobalOption[];
   /** Where the effect depends on the operands: the form that was typed, and what it uses. */
-  readonly form?: (args: Args<K>) => readonly [string, readonly GlobalOption[]];
+  readonly form?: (args: A) => readonly [string, readonly GlobalOption[]];
   /** Operands, which stand in the words of the command, and options. */
   readonly has?: K;
   readonly more?: string;
   /** The command that a group runs without another word. */
   readonly isDefault?: true;
-  readonly run: (context: Context, args: Args<K>, parts: Parts) => Promise<ExitCode>;
+  /** Without an exit code the command is done. */
+  readonly run: (context: Context, args: A, parts: Parts) => Promise<ExitCode | void>;
 }
 
 /** A row whose kinds nobody needs to know. */
-export type AnyRow = Omit<Row, 'form' | 'run'> & {
-  readonly form?: (args: object) => readonly [string, readonly GlobalOption[]];
-  readonly run: (context: Context, args: object, parts: Parts) => Promise<ExitCode>;
-};
+export type AnyRow = Row<Kinds, object>;
+
+/** Runs a command of kvctl from its words. */
+export type RunCommand = (
+  words: readonly string[],
+  contextOf: (args: GlobalArgs) => Context,
+  inherited: readonly string[],
+) => Promise<ExitCode>;
 
 /** Rows by their words, as `put <key> <value>`. */
 export type Rows = Readonly<Record<string, AnyRow>>;
@@ -90,14 +90,16 @@ export function late<M, F extends keyof M, const N extends readonly string[]>(
 }
 
 /** The words of a command without its operands: `queue add`. */
-export const nameOf = (words: string): string => words.replace(/ [<[].*/, '');
+export const commandName = (words: string): string => words.replace(/ [<[].*/, '');
+
+export type RunRow = (row: AnyRow, args: Arguments<GlobalArgs>) => Promise<void>;
 
 /** `groups`: what the commands with a common first word are for. */
 export function defineRows(
   cli: Argv<GlobalArgs>,
   rows: Rows,
   groups: Readonly<Record<string, string>>,
-  handler: (row: AnyRow) => (args: GlobalArgs) => Promise<void>,
+  run: RunRow,
 ): void {
   const define = (to: Argv<GlobalArgs>, words: string, row: AnyRow): void => {
     to.command(
@@ -112,7 +114,7 @@ export function defineRows(
           y.parserConfiguration({ 'duplicate-arguments-array': true });
         return y.epilogue(row.more ?? '');
       },
-      handler(row),
+      (args) => run(row, args),
     );
   };
   const begun = new Set<string>();
@@ -134,5 +136,9 @@ export function defineRows(
   }
 }
 
-export const isOperand = (words: string, name: string): boolean =>
+const isOperand = (words: string, name: string): boolean =>
   new RegExp(`[<[]${name}(\\.\\.)?[>\\]]`).test(words);
+
+/** The name of an argument as it is typed: keep-lease for keepLease. */
+export const dashed = (name: string): string =>
+  name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);

@@ -1,7 +1,16 @@
-/** Turns what yargs says about bad usage into kvctl's own messages. Pure. */
+/**
+ * Turns what yargs says about bad usage into kvctl's own messages, and refuses global options where they would do nothing.
+ *
+ * An option that changes what a command means, as --reason does, is refused there, because whoever types it expects an
+ * effect. A setting, as --endpoints is, may stand before any command: an alias or a script may add it everywhere. --output
+ * counts for every command, since errors are printed in its form, too. Pure.
+ */
 import { nearest } from '@kvd/protocol';
-import { COMMAND_NAMES, GROUPS } from './commands.js';
-import { usedBy } from './global-options.js';
+import type { Arguments } from 'yargs';
+import { usage } from '../errors.js';
+import { COMMAND_NAMES, commandNamed, COMMANDS, GROUPS } from './commands.js';
+import { type GlobalOption, GLOBALS, TLS } from './define/globals.js';
+import { type AnyRow, commandName } from './table.js';
 
 /** Names that other tools use, and the command that kvctl has for each. */
 const OTHER_NAMES: Readonly<Record<string, string>> = {
@@ -72,23 +81,6 @@ export function helpAmidWords(words: readonly string[]): string | null {
   return 'nothing was done: a key or value that is called --help, -h or --version comes after --: kvctl put k -- --help';
 }
 
-/** The number of operands in a message of yargs that says that some are missing; null: it says something else. */
-export function operandsGiven(message: string): number | null {
-  const [, given] = /^Not enough non-option arguments: got (\d+)/.exec(message) ?? [];
-  return given === undefined ? null : Number(given);
-}
-
-/**
- * The message for an operand that is missing after `given` others. `usageLine` is that of the help:
- * `kvctl put <key> <value>`.
- */
-export function missingOperand(command: string, given: number, usageLine: string): string {
-  if (command === 'put' && given === 1)
-    return 'the value is missing: kvctl put KEY VALUE, where - reads it from stdin';
-  const missing = usageLine.match(/<[^>]+>/g)?.[given] ?? 'something';
-  return `${missing} is missing: ${usageLine}; kvctl ${command} --help says more`;
-}
-
 /** The number of words that name the command: 2 with a subcommand, else 1. */
 export function commandLength(words: readonly string[]): number {
   return (words[0] ?? '') in GROUPS ? 2 : 1;
@@ -96,6 +88,9 @@ export function commandLength(words: readonly string[]): number {
 
 /** `words` are the command and its operands. */
 export function usageMessage(message: string, words: readonly string[]): string {
+  const command = words.slice(0, commandLength(words)).join(' ');
+  const [, count] = /^Not enough non-option arguments: got (\d+)/.exec(message) ?? [];
+  if (count !== undefined) return missingOperand(command, Number(count));
   const [, missing] = /^Missing required arguments?: (.+)$/m.exec(message) ?? [];
   if (missing !== undefined) {
     // yargs names options that are missing. Missing operands it only counts.
@@ -112,10 +107,74 @@ export function usageMessage(message: string, words: readonly string[]): string 
   if (argument !== undefined) return `${argument}: '${given}' is none of ${choices?.replaceAll('"', '')}`;
   const [, unknown] = /^Unknown (?:commands?|arguments?): (.+)$/s.exec(message) ?? [];
   if (unknown === undefined) return message;
-  const length = commandLength(words);
-  const command = words.slice(0, length).join(' ');
   if (!COMMAND_NAMES.includes(command)) return unknownCommand(words);
-  if (unknown !== words.slice(length).join(', ')) return message;
+  if (unknown !== words.slice(commandLength(words)).join(', ')) return message;
   const quotes = command === 'put' ? '; a value with blanks goes between quotes' : '';
   return `'${unknown.replaceAll(', ', ' ')}' is too much: kvctl ${command} --help shows what ${command} takes${quotes}`;
+}
+
+/** The message for an operand that is missing after `given` others. */
+function missingOperand(command: string, given: number): string {
+  if (command === 'put' && given === 1)
+    return 'the value is missing: kvctl put KEY VALUE, where - reads it from stdin';
+  const [words = command] = commandNamed(command) ?? [];
+  return `${words.match(/<[^>]+>/g)?.[given] ?? 'something'} is missing: kvctl ${words}; kvctl ${command} --help says more`;
+}
+
+const WHY_NOT: Readonly<Record<GlobalOption, string>> = {
+  endpoints: 'asks no cluster over the network',
+  'tls-ca': 'asks no cluster over the network',
+  'tls-cert': 'asks no cluster over the network',
+  'tls-key': 'asks no cluster over the network',
+  timeout: 'waits for no cluster',
+  consistency: 'reads nothing that could be stale',
+  principal: 'changes nothing that is noted in the history',
+  reason: 'changes nothing that is noted in the history',
+  hex: 'is given no keys or values',
+  base64: 'is given no keys or values',
+};
+
+const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout', 'principal'];
+
+/**
+ * True when an option is accepted by a command that does not use it. --endpoints is not accepted by `kvctl
+ * cluster`, which works on the cluster in --dir.
+ */
+export function mayBeIdle(name: GlobalOption, command: string): boolean {
+  return SETTINGS.includes(name) && !(name === 'endpoints' && command.startsWith('cluster'));
+}
+
+/** The options that a command uses in any of its forms. A group uses those of its commands, an unknown command all. */
+export function usedBy(command: string): readonly GlobalOption[] {
+  const rows = Object.entries(COMMANDS).filter(([words]) =>
+    `${commandName(words)} `.startsWith(`${command} `),
+  );
+  return rows.length === 0
+    ? GLOBALS
+    : GLOBALS.filter((name) => rows.some(([, { uses }]) => uses.includes(name)));
+}
+
+/** The global options among the typed words, in the order of GLOBALS. */
+export function typedAmong(words: readonly string[]): readonly GlobalOption[] {
+  const typed = new Set(
+    words.map((word) =>
+      /^-e(=|$)/.test(word) ? 'endpoints' : /^--?(?:no-)?([a-z0-9-]+)(=|$)/.exec(word)?.[1],
+    ),
+  );
+  return GLOBALS.filter((name) => typed.has(name));
+}
+
+/**
+ * @param words the typed words, shielded: only options begin with a dash
+ * @param args what yargs made of them
+ * @throws CliError usage for an option that does nothing for this command
+ */
+export function refuseIdle(words: readonly string[], args: Arguments, row: AnyRow): void {
+  const command = args._.join(' ');
+  const [form, used] = row.form?.(args) ?? ['', row.uses];
+  const idle = typedAmong(words).find((name) => !used.includes(name) && !mayBeIdle(name, command));
+  if (idle === undefined) return;
+  // Only kvctl cluster refuses --endpoints.
+  const instead = idle === 'endpoints' ? '; --dir says which it works on' : '';
+  throw usage(`--${idle} does nothing here: kvctl ${`${command} ${form}`.trim()} ${WHY_NOT[idle]}${instead}`);
 }

@@ -1,55 +1,110 @@
-/**
- * Tells a replica of a local cluster to inflict a fault on itself that no signal can cause: see `PUT
- * /v1/local/faults` in kvd.
- */
-import { refused, unavailable } from '../errors.js';
-import { httpCall, HttpError, parseObject } from '../http.js';
-import type { LocalCluster } from './local-cluster.js';
-
-export interface FaultChange {
-  readonly cutOff?: boolean;
-  readonly cut?: { readonly from: readonly number[]; readonly ms: number };
-  readonly mend?: true;
-  readonly slowDiskMs?: number;
-  readonly kill?: string;
-  readonly restore?: string;
-}
+/** Finds a replica of a local cluster and breaks or mends it, for `kvctl cluster` and for the console. */
+import type { JsonFields } from '@kvd/protocol';
+import { refused, unavailable, usage } from '../errors.js';
+import { fieldsIn, httpCall } from '../http.js';
+import { clusterCommand } from '../paths.js';
+import { leaderOf } from '../replicas.js';
+import { until } from '../stop.js';
+import type { LocalCluster, ReplicaProcess } from './local-cluster.js';
 
 const TIMEOUT_MS = 5_000;
 
+/** An election usually takes less than a second. */
+const ELECTION_MS = 10_000;
+
+export type WhichReplica = number | 'leader';
+
 /**
+ * @param former for a command that undoes another one, as `reconnect` undoes `cut-off`. Then `leader` means the replica
+ *   in this state, which led before: another one leads now.
+ * @throws CliError when there is no such replica, or none leads
+ */
+export async function findReplica(
+  cluster: LocalCluster,
+  which: WhichReplica,
+  former?: ReplicaProcess['state'],
+): Promise<number> {
+  if (which !== 'leader') return cluster.check(which);
+  if (former !== undefined) {
+    const ids = cluster.idsOf(former);
+    if (ids[0] === undefined) throw refused(`no replica is ${former}`);
+    if (ids.length > 1) throw refused(`say which one: replicas ${ids.join(', ')} are ${former}`);
+    return ids[0];
+  }
+  let leader = 0;
+  await until(ELECTION_MS, async () => {
+    if (cluster.idsOf('running').length === 0)
+      throw refused(`no replica runs in ${cluster.dir}: ${clusterCommand('up', cluster.dir)}`);
+    leader = leaderOf(await cluster.reports());
+    return leader !== 0;
+  });
+  if (leader === 0) throw unavailable('no replica leads');
+  return leader;
+}
+
+/** Does `action` to a replica. `role` and `ms` are for the actions that need them. */
+export async function inflict(
+  cluster: LocalCluster,
+  id: number,
+  action: unknown,
+  { role, ms }: JsonFields,
+  authorization = '',
+): Promise<void> {
+  const fault = (change: JsonFields): Promise<void> => setFaults(cluster, id, change, authorization);
+  switch (action) {
+    case 'kill':
+      return cluster.kill(id);
+    case 'pause':
+      return cluster.signal(id, 'SIGSTOP');
+    case 'resume':
+      return cluster.signal(id, 'SIGCONT');
+    case 'wipe':
+      return cluster.wipe(id);
+    case 'cut-off':
+    case 'reconnect':
+      await fault({ cutOff: action === 'cut-off' });
+      return cluster.noteCutOff(id, action === 'cut-off');
+    case 'kill-role':
+      return fault({ kill: String(role) });
+    case 'restore-role':
+      return fault({ restore: String(role) });
+    case 'slow-disk':
+      return fault({ slowDiskMs: Number(ms) });
+    default:
+      throw usage(`'${String(action)}' is nothing that can be done`);
+  }
+}
+
+/**
+ * Tells a replica to inflict a fault on itself that no signal can cause: see `PUT /v1/local/faults` in kvd.
+ *
  * @param authorization the header that came with the request; empty: this process shows its own token
  * @throws CliError when the replica does not run, or refuses
  */
 export async function setFaults(
   cluster: LocalCluster,
   id: number,
-  change: FaultChange,
-  authorization = '',
+  change: JsonFields,
+  authorization: string,
 ): Promise<void> {
-  const { state } = cluster.processOf(id);
+  const { state, address } = cluster.processOf(id);
   if (state === 'stopped') throw refused(`replica ${id} does not run`);
   if (state === 'paused') throw refused(`replica ${id} is paused`);
-  const headers = authorization === '' ? {} : { authorization };
-  const options = { headers, tls: cluster.tls };
-  const address = cluster.addressOf(id);
-  const answer = await httpCall('PUT', address, '/v1/local/faults', TIMEOUT_MS, change, options).catch(
-    (error: unknown) => {
-      throw error instanceof HttpError ? unavailable(`replica ${id}: ${error.message}`) : error;
-    },
-  );
-  if (answer.status === 404)
+  const options = { headers: authorization === '' ? {} : { authorization }, tls: cluster.tls };
+  const { status, body } = await httpCall(
+    'PUT',
+    address,
+    '/v1/local/faults',
+    TIMEOUT_MS,
+    change,
+    options,
+  ).catch((error: Error) => {
+    throw unavailable(`replica ${id}: ${error.message}`);
+  });
+  if (status === 404)
     throw refused(
       `replica ${id} cannot do this: it listens beyond this machine, or was started by an older kvctl`,
     );
-  if (answer.status !== 200) throw refused(`replica ${id}: ${messageIn(answer.body)}`);
-  if (change.cutOff !== undefined) cluster.noteCutOff(id, change.cutOff);
-}
-
-function messageIn(body: string): string {
-  try {
-    return String(parseObject(body).message);
-  } catch {
-    return body.trim();
-  }
+  const { message = body.trim() } = fieldsIn(body);
+  if (status !== 200) throw refused(`replica ${id}: ${String(message)}`);
 }

@@ -4,8 +4,8 @@
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { makeDirectory } from '../directory.js';
-import { reasonOf, refused, usage } from '../errors.js';
+import { describeError, reasonOf, refused, usage } from '../errors.js';
+import { makeDirectory } from '../io/files.js';
 
 /** A replica that was added after the founding. */
 export interface Joined {
@@ -63,7 +63,7 @@ export function readLayout(dir: string): Layout | null {
   try {
     text = readFileSync(file, 'utf8');
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return null;
+    if (describeError(error).code === 'ENOENT') return null;
     throw refused(`cannot read ${file}: ${reasonOf(error)}`);
   }
   const layout = parseLayout(text);
@@ -109,13 +109,6 @@ export function decideLayout(dir: string, present: Layout | null, wish: LayoutWi
   return { version: 1, replicas, joined, port, flags, secure, etcd, sampleLoaded };
 }
 
-/** Returns the next process to add. Numbers are not reused. @throws CliError refused when no port is left */
-export function addJoined(layout: Layout, witness: boolean): Joined {
-  const id = 1 + Math.max(layout.replicas, ...layout.joined.map((joined) => joined.id));
-  if (layout.port + id - 1 > 65_535) throw refused(`there is no port for replica ${id}`);
-  return { id, witness };
-}
-
 function parseLayout(text: string): Layout | null {
   try {
     // Earlier versions wrote no `joined`, no `secure` and no `etcd`.
@@ -124,7 +117,7 @@ function parseLayout(text: string): Layout | null {
       version === 1 &&
       [replicas, port, etcd].every(Number.isSafeInteger) &&
       Array.isArray(joined) &&
-      joined.every(isJoined) &&
+      joined.every(({ id, witness }) => Number.isSafeInteger(id) && typeof witness === 'boolean') &&
       Array.isArray(flags) &&
       flags.every((flag: unknown) => typeof flag === 'string');
     if (!ok) return null;
@@ -133,11 +126,4 @@ function parseLayout(text: string): Layout | null {
   } catch {
     return null;
   }
-}
-
-function isJoined(joined: unknown): joined is Joined {
-  if (typeof joined !== 'object' || joined === null) return false;
-  return (
-    Number.isSafeInteger(Reflect.get(joined, 'id')) && typeof Reflect.get(joined, 'witness') === 'boolean'
-  );
 }

@@ -5,17 +5,12 @@
 import { stripVTControlCharacters } from 'node:util';
 import { statusTable } from '../commands/status.js';
 import { asTyped, clusterCommand, dataDir } from '../paths.js';
-import { type ReplicaReport, textOf } from '../replicas.js';
+import { leaderOf, type ReplicaReport } from '../replicas.js';
 import type { ReplicaProcess } from './local-cluster.js';
 
 export interface Snapshot {
   readonly processes: readonly ReplicaProcess[];
   readonly reports: readonly ReplicaReport[];
-}
-
-/** The id of the leader, or 0 when none answers. */
-export function leaderOf(reports: readonly ReplicaReport[]): number {
-  return reports.find((report) => textOf(report, 'role') === 'leader')?.id ?? 0;
 }
 
 /** Describes in lines what changed between two snapshots. Pure. */
@@ -82,11 +77,16 @@ export class LiveView {
 
 /** A report for every replica, even for those that do not run. */
 function rows(now: Snapshot): ReplicaReport[] {
-  return now.processes.map((replica) => {
-    const report = now.reports.find((candidate) => candidate.id === replica.id);
-    if (report !== undefined) return report;
-    return { id: replica.id, address: replica.address, reachable: false, error: replica.state, status: {} };
-  });
+  return now.processes.map(
+    ({ id, address, state }) =>
+      now.reports.find((report) => report.id === id) ?? {
+        id,
+        address,
+        reachable: false,
+        error: state,
+        status: {},
+      },
+  );
 }
 
 function clock(): string {

@@ -9,20 +9,22 @@
  *     DIR/replica-N.log    what it wrote to stdout and stderr
  */
 import type { TlsDialler } from '@kvd/client';
-import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { type JsonFields, MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { makeDirectory } from '../directory.js';
 import { CliError, refused, unavailable, usage } from '../errors.js';
 import { type HttpAnswer, httpCall, HttpError, parseObject } from '../http.js';
+import { makeDirectory } from '../io/files.js';
 import { kvdBin } from '../paths.js';
-import { addJoined, HOST, type Joined, type Layout, readLayout, writeLayout } from './layout.js';
-import { Secrets } from './secrets.js';
+import { askReplicas, type ReplicaReport } from '../replicas.js';
+import { until } from '../stop.js';
+import { HOST, type Joined, type Layout, readLayout, writeLayout } from './layout.js';
 import { readProcessFile, removeProcessFile, writeProcessFile } from './process-file.js';
+import { Secrets } from './secrets.js';
 
 export interface ReplicaProcess {
   readonly id: number;
@@ -89,21 +91,19 @@ export class LocalCluster {
   async secure(): Promise<void> {
     const { secrets } = this;
     if (secrets === null) return;
-    await secrets.turnOn(this.addresses, this.dataDir(this.ids[0] ?? 1));
-    const running = this.processes().filter(({ state }) => state === 'running');
-    await Promise.all(running.map(({ id }) => this.waitForTokens(id)));
+    await secrets.turnOn(this.addresses, this.pathOf(this.ids[0] ?? 1));
+    await Promise.all(this.idsOf('running').map((id) => this.waitForTokens(id)));
   }
 
   /** A follower hears a little later than the leader that rights are on. */
   private async waitForTokens(id: number): Promise<void> {
-    const deadlineMs = performance.now() + TOKENS_MS;
-    while (this.processOf(id).state === 'running') {
-      const { role, needsToken } = await this.status(id).catch((): Readonly<Record<string, unknown>> => ({}));
+    const isDone = await until(TOKENS_MS, async () => {
+      if (this.processOf(id).state !== 'running') return true;
+      const { role, needsToken } = await this.status(id).catch((): JsonFields => ({}));
       // A witness, and a replica that founds, have no state that could say it.
-      if (needsToken === true || role === 'witness' || role === 'learner') return;
-      if (performance.now() > deadlineMs) throw unavailable(`replica ${id} does not ask for tokens yet`);
-      await sleep(POLL_MS);
-    }
+      return needsToken === true || role === 'witness' || role === 'learner';
+    });
+    if (!isDone) throw unavailable(`replica ${id} does not ask for tokens yet`);
   }
 
   /** The replicas that may run. One that was removed from the cluster would end at once. */
@@ -117,7 +117,7 @@ export class LocalCluster {
   }
 
   private isRemoved(id: number): boolean {
-    return existsSync(path.join(this.dataDir(id), 'removed'));
+    return existsSync(path.join(this.pathOf(id), 'removed'));
   }
 
   get addresses(): string[] {
@@ -126,10 +126,6 @@ export class LocalCluster {
 
   addressOf(id: number): string {
     return `${HOST}:${this.layout.port + id - 1}`;
-  }
-
-  logFile(id: number): string {
-    return path.join(this.dir, `replica-${id}.log`);
   }
 
   save(layout: Layout): void {
@@ -147,8 +143,8 @@ export class LocalCluster {
   }
 
   processOf(id: number): ReplicaProcess {
-    const running = readProcessFile(this.pidFile(id));
-    const isCutOff = running?.state === 'running' && readProcessFile(this.cutOffFile(id)) !== null;
+    const running = readProcessFile(this.pathOf(id, '.pid'));
+    const isCutOff = running?.state === 'running' && readProcessFile(this.pathOf(id, '.cut')) !== null;
     const state = isCutOff ? 'cut-off' : (running?.state ?? 'stopped');
     return { id, address: this.addressOf(id), pid: running?.pid ?? null, state };
   }
@@ -156,12 +152,34 @@ export class LocalCluster {
   /** Notes that a replica was cut off from the others. That ends with its process. */
   noteCutOff(id: number, isCutOff: boolean): void {
     const { pid } = this.processOf(id);
-    if (isCutOff && pid !== null) writeProcessFile(this.cutOffFile(id), pid);
-    else removeProcessFile(this.cutOffFile(id));
+    if (isCutOff && pid !== null) writeProcessFile(this.pathOf(id, '.cut'), pid);
+    else removeProcessFile(this.pathOf(id, '.cut'));
   }
 
   processes(): ReplicaProcess[] {
     return this.ids.map((id) => this.processOf(id));
+  }
+
+  idsOf(...states: readonly ReplicaProcess['state'][]): number[] {
+    return this.ids.filter((id) => states.includes(this.processOf(id).state));
+  }
+
+  get isDown(): boolean {
+    return this.ids.every((id) => this.isStopped(id));
+  }
+
+  private isStopped(id: number): boolean {
+    return this.processOf(id).state === 'stopped';
+  }
+
+  /** The status of the replicas, as far as those that run know it. */
+  reports(timeoutMs = PROBE_MS): Promise<ReplicaReport[]> {
+    return askReplicas(
+      this.idsOf('running').map((id) => this.addressOf(id)),
+      timeoutMs,
+      undefined,
+      this.tls,
+    );
   }
 
   /** @throws CliError usage when there is no such replica */
@@ -171,11 +189,13 @@ export class LocalCluster {
     throw usage(`there is no replica ${id}${removed}; this cluster has replicas ${this.ids.join(', ')}`);
   }
 
-  /** Adds a replica to the layout, without starting it. */
-  add(witness: boolean): Joined {
-    const joined = addJoined(this.layout, witness);
-    this.save({ ...this.layout, joined: [...this.layout.joined, joined] });
-    return joined;
+  /** Adds a replica to the layout, without starting it. Numbers are not reused. @throws CliError when no port is left */
+  add(witness: boolean): number {
+    const { replicas, port, joined } = this.layout;
+    const id = 1 + Math.max(replicas, ...joined.map((each) => each.id));
+    if (port + id - 1 > 65_535) throw refused(`there is no port for replica ${id}`);
+    this.save({ ...this.layout, joined: [...joined, { id, witness }] });
+    return id;
   }
 
   /** Starts replicas. @throws CliError when a port is taken */
@@ -190,7 +210,7 @@ export class LocalCluster {
     let deadlineMs = performance.now() + timeoutMs;
     let why = 'no answer yet';
     while (!signal?.aborted) {
-      if (this.processOf(id).state === 'stopped') throw await this.endedError(id);
+      if (this.isStopped(id)) throw await this.endedError(id);
       try {
         const answer = await this.ask(id, '/readyz');
         const { role, clusterId, starting } = await this.status(id);
@@ -213,7 +233,7 @@ export class LocalCluster {
     }
   }
 
-  private async status(id: number): Promise<Readonly<Record<string, unknown>>> {
+  private async status(id: number): Promise<JsonFields> {
     return parseObject((await this.ask(id, '/v1/status')).body);
   }
 
@@ -232,7 +252,7 @@ export class LocalCluster {
 
   /** Returns false when the replica does not run. */
   trySignal(id: number, name: Signal): boolean {
-    const running = readProcessFile(this.pidFile(id));
+    const running = readProcessFile(this.pathOf(id, '.pid'));
     if (running === null) return false;
     try {
       return process.kill(running.pid, name);
@@ -244,43 +264,44 @@ export class LocalCluster {
   /** Kills the replica (kill -9) and waits until it is gone. */
   async kill(id: number): Promise<void> {
     this.signal(id, 'SIGKILL');
-    await this.waitGone(id, STOP_MS);
+    await this.waitGone(id);
   }
 
-  /** Stops the replica, and kills it when it does not end. Resolves with what happened. */
-  async stop(id: number): Promise<'stopped' | 'killed' | 'was-stopped'> {
-    if (this.processOf(id).state === 'stopped') {
-      removeProcessFile(this.pidFile(id));
-      return 'was-stopped';
-    }
+  /** Stops the replica if it runs. False when it did not end, and had to be killed. */
+  async stop(id: number): Promise<boolean> {
     this.trySignal(id, 'SIGTERM');
     // A paused process gets SIGTERM only when it continues.
     this.trySignal(id, 'SIGCONT');
-    if (await this.waitGone(id, STOP_MS)) return 'stopped';
+    if (await this.waitGone(id)) return true;
     this.trySignal(id, 'SIGKILL');
-    await this.waitGone(id, STOP_MS);
-    return 'killed';
+    await this.waitGone(id);
+    return false;
   }
 
-  /** Removes the data directory of a replica that does not run. */
-  wipe(id: number): void {
-    if (this.processOf(id).state !== 'stopped')
-      throw refused(`replica ${id} runs: kill it before its disk is wiped`);
-    rmSync(this.dataDir(id), { recursive: true, force: true });
+  /** Returns the replicas that had to be killed. */
+  async stopAll(): Promise<number[]> {
+    return (await Promise.all(this.ids.map(async (id) => ((await this.stop(id)) ? [] : [id])))).flat();
+  }
+
+  /** Kills a replica and removes its data, as if its disk were lost. It stays down until it is restarted. */
+  async wipe(id: number): Promise<void> {
+    if (!this.isStopped(id)) await this.kill(id);
+    if (!this.isStopped(id)) throw refused(`replica ${id} runs: kill it before its disk is wiped`);
+    rmSync(this.pathOf(id), { recursive: true, force: true });
   }
 
   hasData(): boolean {
-    return this.ids.some((id) => existsSync(this.dataDir(id)));
+    return this.ids.some((id) => existsSync(this.pathOf(id)));
   }
 
   private spawn(id: number): void {
     makeDirectory(this.dir);
     const more = this.joinedOf(id) === undefined ? this.layout.flags : withoutFounding(this.layout.flags);
-    const own = ['--id', String(id), ...this.wayIn(id), '--data', this.dataDir(id)];
+    const own = ['--id', String(id), ...this.wayIn(id), '--data', this.pathOf(id)];
     const { etcd } = this.layout;
     const door = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
     const flags = [...own, ...(this.secrets?.kvdFlags ?? []), ...door, ...more];
-    const log = openSync(this.logFile(id), 'a');
+    const log = openSync(this.pathOf(id, '.log'), 'a');
     try {
       const child = spawn(process.execPath, [kvdBin, ...flags], {
         detached: true,
@@ -290,7 +311,7 @@ export class LocalCluster {
       child.unref();
       this.children.set(id, child);
       if (child.pid === undefined) throw refused(`replica ${id}: cannot run ${kvdBin}`);
-      writeProcessFile(this.pidFile(id), child.pid);
+      writeProcessFile(this.pathOf(id, '.pid'), child.pid);
     } finally {
       closeSync(log);
     }
@@ -308,29 +329,23 @@ export class LocalCluster {
   }
 
   private async checkPort(id: number): Promise<void> {
-    if (this.processOf(id).state !== 'stopped') throw refused(`replica ${id} runs already`);
+    if (!this.isStopped(id)) throw refused(`replica ${id} runs already`);
     const port = this.layout.port + id - 1;
-    const deadlineMs = performance.now() + PORT_FREE_MS;
-    for (;;) {
+    const isTaken = async (): Promise<boolean> => {
       const error = await whyNotFree(port);
-      if (error === null) return;
-      const isTaken = error.code === 'EADDRINUSE';
-      if (!isTaken || performance.now() > deadlineMs) {
-        const why = isTaken ? 'is taken by another program' : `cannot be used: ${error.message}`;
-        throw refused(`replica ${id}: port ${port} ${why}; choose another with --port`);
-      }
-      await sleep(POLL_MS / 5);
-    }
+      if (error === null || error.code === 'EADDRINUSE') return error !== null;
+      throw refused(
+        `replica ${id}: port ${port} cannot be used: ${error.message}; choose another with --port`,
+      );
+    };
+    if (!(await until(PORT_FREE_MS, async () => !(await isTaken()), POLL_MS / 5)))
+      throw refused(`replica ${id}: port ${port} is taken by another program; choose another with --port`);
   }
 
-  private async waitGone(id: number, timeoutMs: number): Promise<boolean> {
-    const deadlineMs = performance.now() + timeoutMs;
-    while (this.processOf(id).state !== 'stopped') {
-      if (performance.now() > deadlineMs) return false;
-      await sleep(POLL_MS / 5);
-    }
-    removeProcessFile(this.pidFile(id));
-    return true;
+  private async waitGone(id: number): Promise<boolean> {
+    const isGone = await until(STOP_MS, () => this.isStopped(id), POLL_MS / 5);
+    if (isGone) removeProcessFile(this.pathOf(id, '.pid'));
+    return isGone;
   }
 
   /** Bad usage of kvd is bad usage of kvctl: the flags came from the user. */
@@ -339,39 +354,30 @@ export class LocalCluster {
     // Node.js reports the exit code a moment after the process has ended.
     if (child?.exitCode === null && child.signalCode === null)
       await Promise.race([once(child, 'exit'), sleep(PROBE_MS)]);
-    const message = `replica ${id} ended: ${this.causeOfDeath(id)}`;
-    return child?.exitCode === BAD_USAGE ? usage(message) : unavailable(message);
-  }
-
-  /** Describes for people how a replica ended, as far as it is known. */
-  causeOfDeath(id: number): string {
-    const child = this.children.get(id);
     const code = child?.exitCode ?? null;
     const how =
       child?.signalCode ??
       (code === null ? 'for an unknown reason' : `exit ${code} (${EXIT_MEANINGS[code] ?? 'failed'})`);
     const tail = this.logTail(id);
-    return tail === '' ? how : `${how}; the end of ${this.logFile(id)}:\n${tail}`;
+    const message = `replica ${id} ended: ${how}${tail && `; the end of ${this.pathOf(id, '.log')}:\n${tail}`}`;
+    return code === BAD_USAGE ? usage(message) : unavailable(message);
   }
 
   private logTail(id: number): string {
     try {
-      return readFileSync(this.logFile(id), 'utf8').trimEnd().split('\n').slice(-LOG_TAIL_LINES).join('\n');
+      return readFileSync(this.pathOf(id, '.log'), 'utf8')
+        .trimEnd()
+        .split('\n')
+        .slice(-LOG_TAIL_LINES)
+        .join('\n');
     } catch {
       return '';
     }
   }
 
-  private dataDir(id: number): string {
-    return path.join(this.dir, `replica-${id}`);
-  }
-
-  private cutOffFile(id: number): string {
-    return path.join(this.dir, `replica-${id}.cut`);
-  }
-
-  private pidFile(id: number): string {
-    return path.join(this.dir, `replica-${id}.pid`);
+  /** The data directory of a replica, or one of the files beside it. */
+  private pathOf(id: number, ending: '' | '.pid' | '.cut' | '.log' = ''): string {
+    return path.join(this.dir, `replica-${id}${ending}`);
   }
 }
 

@@ -4,7 +4,10 @@
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
-import process from 'node:process';
+import path from 'node:path';
+import { refused } from '../errors.js';
+import { parseObject } from '../http.js';
+import { statOf } from '../program/offspring.js';
 
 export interface RunningProcess {
   readonly pid: number;
@@ -20,58 +23,53 @@ export function writeProcessFile(file: string, pid: number): void {
 
 /** Returns the process noted in `file`, or null when it does not run. */
 export function readProcessFile(file: string): RunningProcess | null {
-  let noted: unknown;
   try {
-    noted = JSON.parse(readFileSync(file, 'utf8'));
+    const { pid, startTime } = parseObject(readFileSync(file, 'utf8'));
+    if (typeof pid !== 'number' || !Number.isSafeInteger(pid) || pid <= 1) return null;
+    const found = lookUp(pid);
+    return found !== null && found.startTime === startTime
+      ? { pid, state: found.state === 'T' ? 'paused' : 'running' }
+      : null;
   } catch {
     return null;
   }
-  if (typeof noted !== 'object' || noted === null) return null;
-  const pid: unknown = Reflect.get(noted, 'pid');
-  if (typeof pid !== 'number' || !Number.isSafeInteger(pid) || pid <= 1) return null;
-  const found = lookUp(pid);
-  if (found === null || found.startTime !== Reflect.get(noted, 'startTime')) return null;
-  return { pid, state: found.paused ? 'paused' : 'running' };
 }
 
 export function removeProcessFile(file: string): void {
   rmSync(file, { force: true });
 }
 
-interface Found {
-  readonly startTime: string;
-  readonly paused: boolean;
-}
-
-function lookUp(pid: number): Found | null {
-  const found = process.platform === 'linux' ? lookUpInProc(pid) : lookUpByPs(pid);
-  // A zombie has ended, but its parent has not noticed yet.
-  return found === null || found.state === 'Z'
-    ? null
-    : { startTime: found.startTime, paused: found.state === 'T' };
-}
-
 /**
- * In /proc/PID/stat the state is the 3rd field and the start time (in ticks since boot) the 22nd. The 2nd
- * field is a name in parentheses. (proc(5))
+ * Takes the directory for this process. Returns a function that releases it. @throws CliError refused while
+ * another `npm start` has it
  */
-function lookUpInProc(pid: number): { state: string; startTime: string } | null {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
-    const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-    return { state: fields[0] ?? '', startTime: fields[19] ?? '' };
-  } catch {
-    return null;
+export function takeOwnership(dir: string): () => void {
+  const file = path.join(dir, 'start.pid');
+  const owner = readProcessFile(file);
+  if (owner !== null && owner.pid !== process.pid) {
+    throw refused(`the cluster in ${dir} is already up: npm start runs as process ${owner.pid}`);
   }
+  writeProcessFile(file, process.pid);
+  return () => removeProcessFile(file);
 }
 
-function lookUpByPs(pid: number): { state: string; startTime: string } | null {
+/** Null for a process that is gone, and for a zombie, which has ended although its parent has not noticed. */
+function lookUp(pid: number): { state: string; startTime: string } | null {
+  const [state = 'Z', startTime = ''] = process.platform === 'linux' ? lookUpInProc(pid) : lookUpByPs(pid);
+  return state === 'Z' ? null : { state, startTime };
+}
+
+function lookUpInProc(pid: number): (string | undefined)[] {
+  const fields = statOf(pid);
+  return [fields[0], fields[19]];
+}
+
+function lookUpByPs(pid: number): string[] {
   try {
     const options = { encoding: 'utf8', env: { ...process.env, LC_ALL: 'C' }, stdio: 'pipe' } as const;
     const line = execFileSync('ps', ['-o', 'state=,lstart=', '-p', String(pid)], options).trim();
-    const [state = '', ...startTime] = line.split(/\s+/);
-    return { state: state.charAt(0), startTime: startTime.join(' ') };
+    return [line.charAt(0), line.split(/\s+/).slice(1).join(' ')];
   } catch {
-    return null;
+    return [];
   }
 }

@@ -1,7 +1,7 @@
 /** Asks a replica of a cluster for trying what the processes of the others do, so that advice fits. */
 import type { TlsDialler } from '@kvd/client';
 import type { ReplicaHealth } from '@kvd/health';
-import { httpCall, parseObject } from '../http.js';
+import { httpCall, objectsIn, parseObject } from '../http.js';
 import type { ReplicaReport } from '../replicas.js';
 
 export interface Processes {
@@ -29,11 +29,11 @@ export async function askProcesses(
   try {
     const { body } = await httpCall('GET', witness.address, '/v1/local', timeoutMs, undefined, { tls });
     const { directory, replicas } = parseObject(body);
-    const states = new Map<number, NonNullable<ReplicaHealth['process']>>();
-    for (const replica of Array.isArray(replicas) ? replicas : []) {
-      const state = STATES.find((each) => each === Reflect.get(Object(replica), 'state'));
-      if (state !== undefined) states.set(Number(Reflect.get(Object(replica), 'id')), state);
-    }
+    const states = new Map(
+      objectsIn(replicas).flatMap(({ id, state }) =>
+        STATES.filter((each) => each === state).map((known) => [Number(id), known] as const),
+      ),
+    );
     return { directory: typeof directory === 'string' ? directory : '', states };
   } catch {
     // The output of `status` says everything else.

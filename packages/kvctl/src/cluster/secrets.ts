@@ -11,13 +11,10 @@ import { createPublicKey } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { CA, CertificateFiles } from '../cert/files.js';
-import { createAuthority } from '../cert/kept-authority.js';
 import { parseHost } from '../cert/names.js';
-import { makeDirectory } from '../directory.js';
-import { Output } from '../io/output.js';
+import { makeDirectory } from '../io/files.js';
 import { ownToken, takeTokenFrom } from '../rights/own-token.js';
-import { recoverAdmin } from '../rights/recover-admin.js';
-import { askRights, changeRights, newToken } from '../rights/rights-client.js';
+import { askRights, changeRights, newToken, recoverAdmin } from '../rights/rights-client.js';
 import { HOST } from './layout.js';
 
 const DAYS = 365;
@@ -30,7 +27,7 @@ export class Secrets {
 
   constructor(clusterDirectory: string) {
     const directory = path.join(clusterDirectory, 'secrets');
-    this.#files = new CertificateFiles(directory, new Output('text'));
+    this.#files = new CertificateFiles(directory);
     this.caFile = this.#files.certificateFile(CA);
     this.tokenFile = path.join(directory, 'admin.token');
   }
@@ -55,12 +52,11 @@ export class Secrets {
     if (this.#files.hasCertificate(HOST)) return;
     makeDirectory(this.#files.dir);
     const nowMs = Date.now();
-    const authority = await createAuthority(this.#files, nowMs);
+    const authority = await this.#files.createAuthority(nowMs);
     const key = this.#files.readKey(HOST) ?? (await this.#files.createKey(HOST, false));
     const also = [parseHost('--also', 'localhost')];
-    const life = { nowMs, days: DAYS };
     const host = parseHost('--hosts', HOST);
-    const certificate = await authority.issueForHost(host, also, createPublicKey(key), life);
+    const certificate = await authority.issueForHost(host, also, createPublicKey(key), { nowMs, days: DAYS });
     await this.#files.createCertificate(HOST, certificate, false);
   }
 

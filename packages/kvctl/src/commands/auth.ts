@@ -2,86 +2,138 @@
  * `kvctl auth` and `kvctl token`. A new token is made here, and only its id is sent: nobody but the reader of
  * stdout ever gets to know it.
  */
-import { prefixEnd, tokenIdOf } from '@kvd/protocol';
+import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf } from '@kvd/protocol';
+import { ASKS } from '../cli/define/globals.js';
+import { flag, maybe, number, several, spanOf, text } from '../cli/option-kinds.js';
+import { type Args, command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
-import { EXIT, type ExitCode, usage } from '../errors.js';
-import { recoverAdmin } from '../rights/recover-admin.js';
-import { askRights, changeRights, newToken } from '../rights/rights-client.js';
-
-export interface CreateArgs {
-  readonly name: string;
-  readonly read: readonly string[];
-  readonly write: readonly string[];
-  readonly writeOnly: readonly string[];
-  /** Triples: the access, the first key and the end. */
-  readonly range: readonly string[];
-  readonly role: readonly string[];
-  readonly admin: boolean;
-  readonly ttl?: string | undefined;
-  readonly rate?: number | undefined;
-}
+import { usage } from '../errors.js';
+import { objectsIn } from '../http.js';
+import { askRights, changeRights, newToken, recoverAdmin } from '../rights/rights-client.js';
 
 /** A new leader may have to be found first. */
 const RECOVER_MS = 15_000;
 
-/** Turns rights on, and prints a token for an admin. */
-export async function authEnable(context: Context): Promise<ExitCode> {
-  const exitCode = await tellToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
-  if (context.out.format === 'text')
-    context.out.note('kvctl: rights are on. Keep this token: it may do everything, and is not shown again');
-  return exitCode;
-}
+const name = text('the name of the token, which the history shows');
+const rights = {
+  name,
+  read: several("let it read the keys with this prefix; '' is every key"),
+  write: several('let it read and change the keys with this prefix'),
+  'write-only': several('let it change the keys with this prefix, but not read them'),
+  range: several("let it read, write or write-only the keys from one to before another; '' is for no end", 3),
+  role: several('let it do what this role may, as made by etcdctl role; kvd-backup may take backups'),
+  admin: flag('let it do everything'),
+  ttl: maybe('end it after this time, as 90d'),
+  rate: number('let it ask this often a second', 1, TOKEN_RATE_MAX),
+};
 
-export async function authDisable(context: Context): Promise<ExitCode> {
-  await changeRights(context, { disable: true });
-  await context.out.result({ enabled: false }, 'rights are off: everybody may do everything');
-  return EXIT.done;
-}
+export const ACCESS: Rows = {
+  'auth enable': command({
+    about: 'turn rights on, and print a token for an admin',
+    uses: ASKS,
+    run: async (context) => {
+      await tellToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
+      context.out.advise(
+        'kvctl: rights are on. Keep this token: it may do everything, and is not shown again',
+      );
+    },
+  }),
 
-/** Gives the token `admin` another secret, for owners who lost it. */
-export async function authRecover(context: Context, dataDirectory: string): Promise<ExitCode> {
-  const token = newToken();
-  const timeoutMs = context.isTimeoutGiven ? context.timeoutMs : RECOVER_MS;
-  await recoverAdmin(dataDirectory, tokenIdOf(token), timeoutMs);
-  await context.out.result({ name: 'admin', token }, token);
-  return EXIT.done;
-}
+  'auth disable': command({
+    about: 'turn rights off; the tokens stay',
+    uses: ASKS,
+    run: async (context) => {
+      await changeRights(context, { disable: true });
+      await context.out.result({ enabled: false }, 'rights are off: everybody may do everything');
+    },
+  }),
 
-export async function authStatus(context: Context): Promise<ExitCode> {
-  const status = await askRights(context);
-  const who = typeof status['name'] === 'string' ? `, and this token is ${status['name']}` : '';
-  await context.out.result(status, `rights are ${status['enabled'] === true ? 'on' : 'off'}${who}`);
-  return EXIT.done;
-}
+  'auth recover': command({
+    about: 'give the token admin another secret, as the owner of a replica',
+    uses: ['timeout'],
+    has: { data: text('the data directory of a replica that runs on this machine') },
+    run: async (context, { data }) => {
+      const token = newToken();
+      await recoverAdmin(data, tokenIdOf(token), context.args.timeout ?? RECOVER_MS);
+      await context.out.result({ name: 'admin', token }, token);
+    },
+  }),
 
-export async function tokenCreate(context: Context, args: CreateArgs): Promise<ExitCode> {
-  const { name } = args;
-  const rights = rightsIn(args);
-  return tellToken(context, name, (id) => ({ create: { name, id, ...rights } }));
-}
+  'auth status': command({
+    about: 'say whether rights are on, and whose token this is',
+    uses: ASKS,
+    run: async (context) => {
+      const status = await askRights(context);
+      const who = typeof status['name'] === 'string' ? `, and this token is ${status['name']}` : '';
+      await context.out.result(status, `rights are ${status['enabled'] === true ? 'on' : 'off'}${who}`);
+    },
+  }),
 
-function rightsIn(args: CreateArgs): Readonly<Record<string, unknown>> {
-  const { read, write, role, admin, ttl, rate } = args;
-  const ranges = rangesIn(args);
-  if (!admin && read.length + write.length + ranges.length + role.length === 0)
-    throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
-  const ends = ttl === undefined ? {} : { ends: Date.now() + ttlMs(ttl) };
-  return {
-    admin,
-    read,
-    write,
-    ...(ranges.length > 0 && { ranges }),
-    ...(role.length > 0 && { roles: role }),
-    ...ends,
-    ...(rate !== undefined && { rate }),
-  };
-}
+  'token create <name>': command({
+    about: 'make a token, and print it once',
+    uses: ASKS,
+    has: rights,
+    run: async (context, args) => {
+      const create = rightsIn(args);
+      await tellToken(context, args.name, (id) => ({ create: { ...create, id } }));
+    },
+  }),
 
-function rangesIn({ range, writeOnly }: CreateArgs): readonly object[] {
-  const ranges: object[] = writeOnly.map((prefix) => {
-    const from = Buffer.from(prefix);
-    return { access: 'write-only', from: prefix, toBase64: Buffer.from(prefixEnd(from)).toString('base64') };
-  });
+  'token update <name>': command({
+    about: 'give a token exactly these rights; its secret stays',
+    uses: ASKS,
+    has: rights,
+    // Its end and its rate stay, unless they are given.
+    run: async (context, args) => {
+      await changeRights(context, { update: rightsIn(args) });
+      await context.out.result({ name: args.name, updated: true }, `${args.name} has these rights now`);
+    },
+  }),
+
+  'token list': command({
+    about: 'list the tokens, without their secrets',
+    uses: ASKS,
+    run: async (context) => {
+      for (const token of objectsIn((await askRights(context, true)).tokens))
+        await context.out.result(token, tokenText(token));
+    },
+  }),
+
+  'token rotate <name>': command({
+    about: 'give a token another secret, and print it once',
+    uses: ASKS,
+    has: { name },
+    run: (context, { name }) => tellToken(context, name, (id) => ({ rotate: { name, id } })),
+  }),
+
+  'token revoke <name>': command({
+    about: 'end a token, at once and everywhere',
+    uses: ASKS,
+    has: { name },
+    run: async (context, { name }) => {
+      await changeRights(context, { revoke: name });
+      await context.out.result({ name, revoked: true }, `revoked ${name}`);
+    },
+  }),
+};
+
+/** The token as /v1/auth takes it. */
+function rightsIn({
+  name,
+  read,
+  write,
+  writeOnly,
+  range,
+  role,
+  admin,
+  ttl,
+  rate,
+}: Args<typeof rights>): JsonFields {
+  const ranges: object[] = writeOnly.map((from) => ({
+    access: 'write-only',
+    from,
+    toBase64: Buffer.from(prefixEnd(Buffer.from(from))).toString('base64'),
+  }));
   for (let at = 0; at < range.length; at += 3) {
     const [access = '', from = '', to = ''] = range.slice(at, at + 3);
     if (!['read', 'write', 'write-only'].includes(access))
@@ -90,35 +142,25 @@ function rangesIn({ range, writeOnly }: CreateArgs): readonly object[] {
       );
     ranges.push({ access, from, to });
   }
-  return ranges;
-}
-
-/** Gives the token exactly these rights. Its secret stays, and its end and rate unless they are given. */
-export async function tokenUpdate(context: Context, args: CreateArgs): Promise<ExitCode> {
-  const { name } = args;
-  await changeRights(context, { update: { name, ...rightsIn(args) } });
-  await context.out.result({ name, updated: true }, `${name} has these rights now`);
-  return EXIT.done;
-}
-
-export async function tokenRotate(context: Context, name: string): Promise<ExitCode> {
-  return tellToken(context, name, (id) => ({ rotate: { name, id } }));
-}
-
-export async function tokenRevoke(context: Context, name: string): Promise<ExitCode> {
-  await changeRights(context, { revoke: name });
-  await context.out.result({ name, revoked: true }, `revoked ${name}`);
-  return EXIT.done;
-}
-
-export async function tokenList(context: Context): Promise<ExitCode> {
-  const { tokens } = await askRights(context, true);
-  for (const token of Array.isArray(tokens) ? tokens : []) await context.out.result(token, textOf(token));
-  return EXIT.done;
+  if (!admin && read.length + write.length + ranges.length + role.length === 0)
+    throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
+  if (ttl !== undefined && spanOf(ttl) === 0)
+    throw usage(`--ttl: '${ttl}' is no time; 90d, 12h, 30m and 60s are`);
+  const ends = ttl && Date.now() + spanOf(ttl);
+  return {
+    name,
+    admin,
+    read,
+    write,
+    ...(ranges.length > 0 && { ranges }),
+    ...(role.length > 0 && { roles: role }),
+    ends,
+    rate,
+  };
 }
 
 /** Prints the token when the cluster has it, and not before. */
-async function tellToken(context: Context, name: string, body: (id: string) => unknown): Promise<ExitCode> {
+async function tellToken(context: Context, name: string, body: (id: string) => unknown): Promise<void> {
   const token = newToken();
   try {
     await changeRights(context, body(tokenIdOf(token)));
@@ -128,44 +170,23 @@ async function tellToken(context: Context, name: string, body: (id: string) => u
     if (asked?.['name'] !== name) throw error;
   }
   await context.out.result({ name, token }, token);
-  return EXIT.done;
 }
 
-const UNITS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-
-function ttlMs(text: string): number {
-  const [, count = '', unit = ''] = /^([1-9]\d{0,5})([smhd])$/.exec(text) ?? [];
-  const ms = Number(count) * (UNITS[unit] ?? 0);
-  if (ms > 0) return ms;
-  throw usage(`--ttl: '${text}' is no time; 90d, 12h, 30m and 60s are`);
-}
-
-function textOf(token: unknown): string {
-  const { name, admin, grants, ranges, roles, password, ends, held } = token as Readonly<
-    Record<string, unknown>
-  >;
-  const rights = listOf(grants).map((grant) => `${grant['access']} ${shown(grant, 'prefix')}`);
-  const more = listOf(ranges).map((range) => `${range['access']} ${rangeText(range)}`);
-  const all = [...(admin === true ? ['admin'] : []), ...rights, ...more].join(', ');
+function tokenText({ name, admin, grants, ranges, roles, password, ends, held }: JsonFields): string {
+  const shown = (fields: JsonFields, field: string): string =>
+    JSON.stringify(fields[field] ?? fields[`${field}Base64`]);
+  const rangeText = (range: JsonFields): string =>
+    range['to'] === ''
+      ? `from ${shown(range, 'from')} on`
+      : `${shown(range, 'from')} to ${shown(range, 'to')}`;
+  const may = [
+    ...(admin === true ? ['admin'] : []),
+    ...objectsIn(grants).map((grant) => `${String(grant['access'])} ${shown(grant, 'prefix')}`),
+    ...objectsIn(ranges).map((range) => `${String(range['access'])} ${rangeText(range)}`),
+  ];
   const having = Array.isArray(roles) ? `  roles ${roles.join(', ')}` : '';
   const end = typeof ends === 'string' ? `  until ${ends}` : '';
-  return `${String(name)}  ${all}${having}${password === true ? '  password' : ''}${end}${heldText(held)}`;
-}
-
-type Fields = Readonly<Record<string, string>>;
-
-function listOf(value: unknown): readonly Fields[] {
-  return Array.isArray(value) ? (value as readonly Fields[]) : [];
-}
-
-function shown(fields: Fields, name: string): string {
-  return JSON.stringify(fields[name] ?? fields[`${name}Base64`]);
-}
-
-function rangeText(range: Fields): string {
-  return range['to'] === ''
-    ? `from ${shown(range, 'from')} on`
-    : `${shown(range, 'from')} to ${shown(range, 'to')}`;
+  return `${String(name)}  ${may.join(', ')}${having}${password === true ? '  password' : ''}${end}${heldText(held)}`;
 }
 
 /** How much of the shared memory the token uses; empty: none, or older replicas do not report it. */

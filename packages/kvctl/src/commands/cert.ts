@@ -1,157 +1,258 @@
-/** `kvctl cert create` and `cert renew`: make and renew the certificates in the directory of a CA. */
-import { createPublicKey, type KeyObject, type X509Certificate } from 'node:crypto';
-import type { Authority, Life } from '../cert/authority.js';
+/** `kvctl cert`: makes and renews the certificates in the directory of a CA, and shows those of files and replicas. */
+import { certificatesIn, namesHost } from '@kvd/protocol';
+import { createPublicKey, X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { isIP } from 'node:net';
+import { connect as connectTls } from 'node:tls';
 import { endText, factsOf, ownerText } from '../cert/facts.js';
 import { CA, CertificateFiles } from '../cert/files.js';
-import { createAuthority, openAuthority } from '../cert/kept-authority.js';
-import type { Host } from '../cert/names.js';
+import { parseClient, parseHost } from '../cert/names.js';
+import { flag, numberOr, text } from '../cli/option-kinds.js';
+import { command, type Kind, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
-import { makeDirectory } from '../directory.js';
-import { EXIT, type ExitCode, refused, usage } from '../errors.js';
+import { CliError, EXIT, refused, unavailable, usage } from '../errors.js';
+import { splitAddress } from '../http.js';
+import { makeDirectory } from '../io/files.js';
+import { nameOf, readAll } from '../io/input.js';
+import type { Output } from '../io/output.js';
 
-export interface CreateArgs {
-  readonly dir: string;
-  readonly hosts?: readonly Host[] | undefined;
-  /** More names of each of the hosts. */
-  readonly also?: readonly Host[] | undefined;
-  readonly client?: readonly string[] | undefined;
-  readonly days: number;
-  readonly overwrite: boolean;
-}
+const DAYS_MAX = 365;
 
-export interface RenewArgs {
-  readonly dir: string;
-  readonly days: number;
-}
+const FILE_BYTES_MAX = 1024 * 1024;
+const ADDRESS = /^(?:https:\/\/)?([^/]+:\d{1,5})\/?$/;
 
-/** A certificate to make, in the files NAME.pem and NAME.key. */
-interface Wish {
-  readonly name: string;
-  issue(authority: Authority, publicKey: KeyObject, life: Life): Promise<X509Certificate>;
-}
+const dir = text('the directory of the CA (required)');
+const days = numberOr(
+  `let certificates end after this many days, at most ${DAYS_MAX} [${DAYS_MAX}]`,
+  DAYS_MAX,
+  1,
+  DAYS_MAX,
+);
 
-/**
- * Makes what is missing. A key without a certificate, as a crash may leave it, gets one.
- *
- * @throws CliError refused when all certificates exist and may not be replaced
- */
-export async function certCreate(context: Context, args: CreateArgs): Promise<ExitCode> {
-  const { dir, days, overwrite } = args;
-  const wishes = wishesOf(args);
-  const files = new CertificateFiles(dir, context.out);
-  const present = overwrite ? [] : wishes.filter(({ name }) => files.hasCertificate(name));
-  const there = present.map(({ name }) => files.certificateFile(name)).join(', ');
-  if (present.length === wishes.length) throw refused(`there already: ${there}; --overwrite makes new ones`);
-  makeDirectory(dir);
-  const life = { nowMs: Date.now(), days };
-  const isNew = !files.hasCertificate(CA);
-  const authority = isNew ? await createAuthority(files, life.nowMs) : await openAuthority(files);
-  if (authority.endMs <= life.nowMs)
-    throw refused(`the CA in ${dir} has ended; kvctl cert renew --dir ${dir} renews it`);
-  const report = new Report(context, files, life.nowMs);
-  await report.add(CA, authority.certificate, isNew);
-  for (const wish of wishes) {
-    if (present.includes(wish)) {
-      const certificate = files.readCertificate(wish.name);
-      if (certificate !== null) await report.add(wish.name, certificate, false);
-      continue;
-    }
-    const key =
-      (overwrite ? null : files.readKey(wish.name)) ?? (await files.createKey(wish.name, overwrite));
-    const certificate = await wish.issue(authority, createPublicKey(key), life);
-    await files.createCertificate(wish.name, certificate, overwrite);
-    await report.add(wish.name, certificate, true);
-  }
-  if (there !== '') report.note(`left as they are: ${there}`);
-  report.note('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
-  report.note(`Keep ${files.keyFile(CA)} secret and off those machines: it makes certificates.`);
-  if (authority.isDueForRenewal(life.nowMs))
-    report.note(`The CA will end. kvctl cert renew --dir ${dir} renews it, too.`);
-  return EXIT.done;
-}
+/** Names with commas between them; the option may be given several times. */
+const names = <T>(
+  describe: string,
+  parse: (option: string, name: string) => T,
+): Kind<readonly T[] | undefined> => ({
+  isList: true,
+  yargs: (option) => ({
+    requiresArg: true,
+    describe,
+    coerce: (given?: string | readonly string[]) =>
+      given === undefined
+        ? undefined
+        : [given].flat().flatMap((each) => each.split(',').map((name) => parse(option, name.trim()))),
+  }),
+});
 
-/** Renews all certificates of the CA. Their keys stay, so that a file is replaced at once and alone. */
-export async function certRenew(context: Context, { dir, days }: RenewArgs): Promise<ExitCode> {
-  const files = new CertificateFiles(dir, context.out);
-  const names = files.names();
-  const life = { nowMs: Date.now(), days };
-  const old = await openAuthority(files);
-  const isDue = old.isDueForRenewal(life.nowMs);
-  const authority = isDue && old.isSelfSigned ? await old.renewed(life.nowMs) : old;
-  const isRenewed = authority !== old;
-  if (authority.endMs <= life.nowMs)
-    throw refused(`the CA in ${dir} has ended, and its own CA must renew it`);
-  const report = new Report(context, files, life.nowMs);
-  if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
-  await report.add(CA, authority.certificate, isRenewed);
-  for (const name of names) {
-    const certificate = files.readCertificate(name);
-    if (certificate === null || !old.hasIssued(certificate)) {
-      report.note(`left as it is, since it is not of this CA: ${files.certificateFile(name)}`);
-      continue;
-    }
-    const key = files.readKey(name);
-    const publicKey = key === null ? certificate.publicKey : createPublicKey(key);
-    const renewed = await authority.issueAgain(certificate, publicKey, life);
-    await files.replaceCertificate(name, renewed);
-    await report.add(name, renewed, true);
-  }
-  report.note('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
-  if (isRenewed)
-    report.note(
-      `The CA is renewed, too: give all replicas and clients the new ca.pem. The end of the old one: ${endText(factsOf(old.certificate, life.nowMs), life.nowMs)}.`,
-    );
-  else if (isDue) report.note('The CA will end, and its own CA must renew it.');
-  return EXIT.done;
-}
+export const CERT: Rows = {
+  'cert create': command({
+    about: 'make certificates of a CA, which is made at the first time',
+    uses: [],
+    has: {
+      dir,
+      hosts: names('make one for each of these replicas: names or addresses, a,b,127.0.0.1', parseHost),
+      also: names('more names that each of the hosts has, as localhost,127.0.0.1', parseHost),
+      client: names('make one for a client of this name', parseClient),
+      days,
+      overwrite: flag('replace certificates and keys that exist; never those of the CA'),
+    },
+    // It makes what is missing. A key without a certificate, as a crash may leave it, gets one.
+    run: async ({ out }, { dir, days, overwrite, hosts = [], also = [], client = [] }) => {
+      if (hosts.length + client.length === 0)
+        throw usage('say for whom: --hosts a,b,127.0.0.1 or --client NAME');
+      if (hosts.length === 0 && also.length > 0)
+        throw usage('--also does nothing here: there are no --hosts');
+      const owners = [...hosts.map(({ typed }) => typed), ...client];
+      checkFileNames(owners);
+      const files = new CertificateFiles(dir);
+      const present = overwrite ? [] : owners.filter((name) => files.hasCertificate(name));
+      const there = present.map((name) => files.certificateFile(name)).join(', ');
+      if (present.length === owners.length)
+        throw refused(`there already: ${there}; --overwrite makes new ones`);
+      makeDirectory(dir);
+      const life = { nowMs: Date.now(), days };
+      const isNew = !files.hasCertificate(CA);
+      const authority = await (isNew ? files.createAuthority(life.nowMs) : files.openAuthority());
+      if (authority.endMs <= life.nowMs)
+        throw refused(`the CA in ${dir} has ended; kvctl cert renew --dir ${dir} renews it`);
+      const tell = teller(out, files, life.nowMs);
+      await tell(CA, isNew);
+      for (const [index, name] of owners.entries()) {
+        const isMissing = !present.includes(name);
+        if (isMissing) {
+          const key = createPublicKey(
+            (overwrite ? null : files.readKey(name)) ?? (await files.createKey(name, overwrite)),
+          );
+          const host = hosts[index];
+          const certificate = await (host
+            ? authority.issueForHost(host, also, key, life)
+            : authority.issueForClient(name, key, life));
+          await files.createCertificate(name, certificate, overwrite);
+        }
+        await tell(name, isMissing);
+      }
+      if (there !== '') out.advise(`left as they are: ${there}`);
+      out.advise('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
+      out.advise(`Keep ${files.keyFile(CA)} secret and off those machines: it makes certificates.`);
+      if (authority.isDueForRenewal(life.nowMs))
+        out.advise(`The CA will end. kvctl cert renew --dir ${dir} renews it, too.`);
+    },
+  }),
 
-/** @throws CliError usage when nothing is wished, or two want the same files */
-function wishesOf({ hosts = [], also = [], client = [] }: CreateArgs): readonly Wish[] {
-  if (hosts.length + client.length === 0) throw usage('say for whom: --hosts a,b,127.0.0.1 or --client NAME');
-  if (hosts.length === 0 && also.length > 0) throw usage('--also does nothing here: there are no --hosts');
-  const wishes: readonly Wish[] = [
-    ...hosts.map((host) => ({
-      name: host.typed,
-      issue: (authority: Authority, publicKey: KeyObject, life: Life) =>
-        authority.issueForHost(host, also, publicKey, life),
-    })),
-    ...client.map((name) => ({
-      name,
-      issue: (authority: Authority, publicKey: KeyObject, life: Life) =>
-        authority.issueForClient(name, publicKey, life),
-    })),
-  ];
-  const seen = new Set([CA]);
-  for (const { name } of wishes) {
+  'cert renew': command({
+    about: 'renew all certificates of a CA',
+    uses: [],
+    has: { dir, days },
+    // The keys stay, so that a file is replaced at once and alone.
+    run: async ({ out }, { dir, days }) => {
+      const files = new CertificateFiles(dir);
+      const owners = files.names();
+      const nowMs = Date.now();
+      const old = await files.openAuthority();
+      const isDue = old.isDueForRenewal(nowMs);
+      const isRenewed = isDue && old.isSelfSigned;
+      const authority = isRenewed ? await old.renewed(nowMs) : old;
+      if (authority.endMs <= nowMs) throw refused(`the CA in ${dir} has ended, and its own CA must renew it`);
+      const tell = teller(out, files, nowMs);
+      if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
+      await tell(CA, isRenewed);
+      for (const name of owners) {
+        const certificate = files.readCertificate(name);
+        if (certificate === null || !old.hasIssued(certificate)) {
+          out.advise(`left as it is, since it is not of this CA: ${files.certificateFile(name)}`);
+          continue;
+        }
+        const key = files.readKey(name);
+        const publicKey = key === null ? certificate.publicKey : createPublicKey(key);
+        await files.replaceCertificate(
+          name,
+          await authority.issueAgain(certificate, publicKey, { nowMs, days }),
+        );
+        await tell(name, true);
+      }
+      out.advise('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
+      if (isRenewed)
+        out.advise(
+          `The CA is renewed, too: give all replicas and clients the new ca.pem. The end of the old one: ${endText(factsOf(old.certificate, nowMs), nowMs)}.`,
+        );
+      else if (isDue) out.advise('The CA will end, and its own CA must renew it.');
+    },
+  }),
+
+  'cert show <certificate>': command({
+    about: 'show for whom a certificate is, and until when',
+    uses: ['timeout'],
+    has: { certificate: text('a file, or HOST:PORT of a replica; - reads it from stdin') },
+    more: 'Exits with 1 when the certificate has ended, or is not valid yet.',
+    run: async (context, { certificate }) => {
+      const [, address] = (!existsSync(certificate) && ADDRESS.exec(certificate)) || [];
+      const shown =
+        address === undefined ? await fromFile(certificate) : [await fromReplica(address, context)];
+      const nowMs = Date.now();
+      let areValid = true;
+      for (const [index, each] of shown.entries()) {
+        const facts = factsOf(each, nowMs);
+        areValid &&= facts.valid;
+        const isNamed = address && namesHost(each, hostOf(address));
+        const lines = [
+          `for    ${ownerText(facts)}`,
+          `from   ${facts.issuer}`,
+          `until  ${endText(facts, nowMs)}`,
+        ];
+        if (index > 0) lines.unshift('');
+        if (isNamed === false) lines.push(`note   clients refuse it at ${address}, which it does not name`);
+        await context.out.result({ address, ...facts, namesHost: isNamed }, lines.join('\n'));
+      }
+      return areValid ? EXIT.done : EXIT.negative;
+    },
+  }),
+};
+
+/** @throws CliError usage when two owners would have the same files */
+function checkFileNames(owners: readonly string[]): void {
+  const seen = new Set<string>();
+  for (const name of owners) {
     // Some file systems do not tell A from a.
     const file = name.toLowerCase();
     if (file === CA) throw usage(`'${name}' would have the files of the CA; choose another name`);
     if (seen.has(file)) throw usage(`'${name}' is there twice, and each name has its own files`);
     seen.add(file);
   }
-  return wishes;
 }
 
-/** Prints each certificate as soon as it is there. */
-class Report {
-  constructor(
-    private readonly context: Context,
-    private readonly files: CertificateFiles,
-    private readonly nowMs: number,
-  ) {}
-
-  /** `written`: whether this command made the file. */
-  async add(name: string, certificate: X509Certificate, written: boolean): Promise<void> {
-    const facts = factsOf(certificate, this.nowMs);
-    const file = this.files.certificateFile(name);
-    await this.context.out.result(
+/** Returns what prints the certificate of a name. `written`: whether this command made its file. */
+function teller(out: Output, files: CertificateFiles, nowMs: number) {
+  return async (name: string, written: boolean): Promise<void> => {
+    const certificate = files.readCertificate(name);
+    if (certificate === null) return;
+    const facts = factsOf(certificate, nowMs);
+    const file = files.certificateFile(name);
+    await out.result(
       { file, written, ...facts },
-      `${file}: ${ownerText(facts)}, until ${endText(facts, this.nowMs)}`,
+      `${file}: ${ownerText(facts)}, until ${endText(facts, nowMs)}`,
     );
-  }
+  };
+}
 
-  /** Advice for people. */
-  note(text: string): void {
-    if (this.context.out.format === 'text') this.context.out.note(text);
+async function fromFile(file: string): Promise<readonly X509Certificate[]> {
+  const bytes = await readAll(file, FILE_BYTES_MAX);
+  const text = bytes.toString('latin1');
+  const pems = certificatesIn(text);
+  try {
+    return pems.length > 0 ? pems.map((pem) => new X509Certificate(pem)) : [new X509Certificate(bytes)];
+  } catch {
+    const what = / PRIVATE KEY-----/.test(text) ? 'a key, and no certificate' : 'no certificate';
+    throw refused(`${nameOf(file)} holds ${what}`);
   }
+}
+
+/** Takes any certificate, also one that clients would refuse: it is only shown. */
+async function fromReplica(address: string, { timeoutMs }: Context): Promise<X509Certificate> {
+  const host = hostOf(address);
+  const socket = connectTls({
+    host,
+    port: splitAddress(address).port,
+    servername: isIP(host) === 0 ? host : '',
+    rejectUnauthorized: false,
+  });
+  const signal = AbortSignal.timeout(timeoutMs);
+  let isConnected = false;
+  socket.once('connect', () => (isConnected = true)).on('error', () => undefined);
+  try {
+    await once(socket, 'secureConnect', { signal });
+    const certificate = socket.getPeerX509Certificate();
+    if (certificate === undefined) throw new Error('it showed none');
+    return certificate;
+  } catch (error) {
+    if (signal.aborted) throw unavailable(`${address} did not answer within ${timeoutMs} ms`);
+    if (!isConnected) throw unavailable(`${address}: ${whyNot(error as Error)}`);
+    throw new CliError(
+      EXIT.negative,
+      'KVCTL_NO_CERTIFICATE',
+      `${address} has no certificate to show: ${whyNone(error as Error)}`,
+    );
+  } finally {
+    socket.destroy();
+  }
+}
+
+/** Why a port that answers shows no certificate. */
+function whyNone({ code, message, reason }: NodeJS.ErrnoException & { reason?: string }): string {
+  const why = reason ?? message;
+  if (code === 'ECONNRESET' || /wrong version number|packet length/i.test(why))
+    return 'it does not speak TLS';
+  return / alert /.test(why) ? `it refused the connection (${why})` : why;
+}
+
+function whyNot({ code, message }: NodeJS.ErrnoException): string {
+  if (code === 'ECONNREFUSED') return 'nothing listens there';
+  return code === 'ENOTFOUND' ? 'there is no such host' : message;
+}
+
+/** @throws CliError usage when it is not HOST:PORT */
+function hostOf(address: string): string {
+  if (!URL.canParse(`https://${address}`)) throw usage(`'${address}' is not a file, and not HOST:PORT`);
+  return new URL(`https://${address}`).hostname.replace(/^\[(.+)\]$/, '$1');
 }

@@ -36,14 +36,7 @@ export async function check(context: Context, args: CheckArgs): Promise<ExitCode
     await writeReport(args.report, htmlReport(history, report, { title: args.file }));
   const ms = Math.round(performance.now() - startMs);
   await context.out.result({ ...jsonReport(history, report), ms }, textReport(history, report));
-  switch (report.verdict) {
-    case 'ok':
-      return EXIT.done;
-    case 'violated':
-      return EXIT.negative;
-    case 'undecided':
-      return EXIT.unknown;
-  }
+  return { ok: EXIT.done, violated: EXIT.negative, undecided: EXIT.unknown }[report.verdict];
 }
 
 async function judge({

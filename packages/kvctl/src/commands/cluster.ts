@@ -1,266 +1,204 @@
 /** `kvctl cluster`: runs a cluster of processes on this machine, which outlives the command. */
-import path from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { isDeepStrictEqual } from 'node:util';
-import { type FaultChange, setFaults } from '../cluster/faults.js';
-import { decideLayout, type Layout, type LayoutWish, readLayout } from '../cluster/layout.js';
-import { LocalCluster, type ReadyWait, type ReplicaProcess } from '../cluster/local-cluster.js';
-import { findFormer, findReplica, type WhichReplica } from '../cluster/which-replica.js';
-import type { Context } from '../context.js';
-import { EXIT, type ExitCode, refused, unavailable } from '../errors.js';
+import { flag, number, oneOf, readOr, wholeNumber } from '../cli/option-kinds.js';
+import { REPLICA_ID_MAX } from '../cli/peers.js';
+import { type AnyRow, command, type Kind, type Rows } from '../cli/table.js';
+import { findReplica, inflict, type WhichReplica } from '../cluster/faults.js';
+import { etcdPortOf } from '../cluster/layout.js';
+import type { LocalCluster, ReplicaProcess } from '../cluster/local-cluster.js';
+import { openExisting, openForStart } from '../cluster/open.js';
+import { type Context, defined } from '../context.js';
+import { EXIT, refused, unavailable, usage } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
-import { clusterCommand } from '../paths.js';
-import { askReplicas, textOf } from '../replicas.js';
+import { clusterCommand, dataDir, dataDirShown } from '../paths.js';
+import { textOf } from '../replicas.js';
+import { until } from '../stop.js';
+import { ROLES } from './chaos.js';
 
 /** Time until the cluster answers: processes start, verify their directories, and elect a leader. */
 const READY_MS = 60_000;
-const STATUS_MS = 1_000;
-const POLL_MS = 50;
 
-/** Starts all replicas that do not run. */
-export async function clusterUp(context: Context, dir: string, wish: LayoutWish): Promise<ExitCode> {
-  const cluster = openForStart(dir, wish);
-  const processes = cluster.processes();
-  const stopped = processes.filter((replica) => replica.state === 'stopped');
-  if (stopped.length === 0) {
-    const paused = processes.find((replica) => replica.state === 'paused');
-    if (paused !== undefined)
-      throw refused(
-        `replica ${paused.id} is paused: let it go on with: ${clusterCommand(`resume ${paused.id}`, dir)}`,
-      );
-    context.out.note(`the cluster in ${cluster.dir} is up already`);
-    for (const replica of processes) await tell(context, replica);
-    return EXIT.done;
-  }
-  await cluster.start(stopped.map((replica) => replica.id));
-  await Promise.all(stopped.map((replica) => cluster.waitReady(replica.id, readyWait(context))));
-  await cluster.secure();
-  for (const { id } of stopped) await tell(context, cluster.processOf(id));
-  if (cluster.secrets !== null && context.out.format === 'text')
-    context.out.note(`TLS and tokens are on; kvctl gets in with ${cluster.secrets.kvctlFlags}`);
-  return EXIT.done;
-}
+const SLOW_MS_MAX = 60_000;
 
-/**
- * With --timeout the wait includes the start. Without it a replica may verify its disk for any time, and then
- * has READY_MS.
- */
-function readyWait({ isTimeoutGiven, timeoutMs }: Context): ReadyWait {
-  return isTimeoutGiven ? { timeoutMs, isWithStart: true } : { timeoutMs: READY_MS, isWithStart: false };
-}
+const dir: Kind<string> = {
+  yargs: () => ({
+    type: 'string',
+    default: dataDir,
+    describe: `keep the cluster in this directory [${dataDirShown}]`,
+    requiresArg: true,
+  }),
+};
+const replica = readOr('the number of the replica, or leader', undefined, (given): WhichReplica => {
+  if (given === 'leader') return given;
+  if (/^\d+$/.test(given)) return wholeNumber('replica', given, 1, REPLICA_ID_MAX);
+  throw usage(`'${given}' is no replica: give its number, or leader`);
+});
+const role = oneOf(ROLES, `one of ${ROLES.join(', ')}`);
 
-/**
- * Returns the cluster in `dir` with the wished layout, which it saves. @throws CliError when the cluster runs
- * with another layout
- */
-export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
-  const full = path.resolve(dir);
-  const found = readLayout(full);
-  // The replicas have no data if the first start failed or the data was removed. Then every option may be
-  // chosen anew, and those that are not given stay as they were.
-  const present = found !== null && new LocalCluster(full, found).hasData() ? found : null;
-  const layout = decideLayout(
-    full,
-    present,
-    present === null ? { ...lastWish(found), ...given(wish) } : wish,
-  );
-  if (present !== null) {
-    const processes = new LocalCluster(full, present).processes();
-    const running = processes.filter((replica) => replica.state !== 'stopped');
-    const ids = running.map((replica) => replica.id).join(', ');
-    if (running.length > 0 && layout.port !== present.port) {
-      throw refused(
-        `the cluster in ${full} is up at port ${present.port} (replicas ${ids}): to change its port stop it with: ${clusterCommand('down', dir)}`,
-      );
-    }
-    if (running.length === processes.length && layout.etcd !== present.etcd)
-      throw refused(
-        `the cluster in ${full} is up with other ports for etcd: stop it with: ${clusterCommand('down', dir)}`,
-      );
-    if (running.length > 0 && layout.secure !== present.secure)
-      throw refused(`the cluster in ${full} is up without TLS: stop it with: ${clusterCommand('down', dir)}`);
-    if (running.length === processes.length && !isDeepStrictEqual(layout.flags, present.flags)) {
-      const flags = present.flags.length === 0 ? 'without flags' : `with ${present.flags.join(' ')}`;
-      throw refused(
-        `the cluster in ${full} is up ${flags}: to change them stop it with: ${clusterCommand('down', dir)}`,
-      );
-    }
-  }
-  const cluster = new LocalCluster(full, layout);
-  cluster.save(layout);
-  cluster.secrets?.useToken();
-  return cluster;
-}
+/** The state that a replica is in before an action that undoes another one, and after a signal. */
+const STATE_BEFORE: Readonly<Record<string, ReplicaProcess['state']>> = {
+  resume: 'paused',
+  reconnect: 'cut-off',
+};
+const STATE_AFTER: typeof STATE_BEFORE = { pause: 'paused', resume: 'running' };
 
-function lastWish(found: Layout | null): LayoutWish {
-  return found === null
-    ? {}
-    : {
-        replicas: found.replicas,
-        port: found.port,
-        flags: found.flags,
-        secure: found.secure,
-        etcd: found.etcd,
-      };
-}
-
-/** Removes undefined fields, which would hide earlier ones when the wish is spread over them. */
-function given(wish: LayoutWish): LayoutWish {
-  return Object.fromEntries(Object.entries(wish).filter(([, value]) => value !== undefined));
-}
-
-/** Opens the cluster in `dir`. @throws CliError when there is none */
-export function openExisting(dir: string): LocalCluster {
-  const full = path.resolve(dir);
-  const layout = readLayout(full);
-  if (layout === null)
-    throw refused(`there is no cluster in ${full}: start one with: ${clusterCommand('up', dir)}`);
-  const cluster = new LocalCluster(full, layout);
-  cluster.secrets?.useToken();
-  return cluster;
-}
-
-export async function clusterDown(context: Context, dir: string): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  await Promise.all(
-    cluster.ids.map(async (id) => {
-      const how = await cluster.stop(id);
-      if (how === 'killed') context.out.note(`kvctl: replica ${id} did not stop when asked and was killed`);
-    }),
-  );
-  for (const replica of cluster.processes()) await tell(context, replica);
-  return EXIT.done;
-}
-
-/** Shows the processes. Exits with 1 when a replica does not run. */
-export async function clusterStatus(context: Context, dir: string): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const processes = cluster.processes();
-  const running = processes
-    .filter((replica) => replica.state === 'running')
-    .map((replica) => replica.address);
-  const reports =
-    running.length === 0
-      ? []
-      : await askReplicas(
-          running,
-          context.isTimeoutGiven ? context.timeoutMs : STATUS_MS,
-          undefined,
-          cluster.tls,
+/** The row of a command that does `action` to one replica. */
+const onReplica = (action: string, about: string, more?: Readonly<Record<string, Kind<unknown>>>): AnyRow =>
+  command({
+    about,
+    uses: [],
+    has: { dir, replica, ...more },
+    run: async (context, args) => {
+      const cluster = openExisting(args.dir);
+      const id = await findReplica(cluster, args.replica, STATE_BEFORE[action]);
+      await inflict(cluster, id, action, args);
+      if (action === 'wipe')
+        context.out.note(
+          `replica ${id} has lost its disk; start it with: ${clusterCommand(`restart ${id}`, args.dir)}`,
         );
-  for (const replica of processes) {
-    const report = reports.find((candidate) => candidate.id === replica.id);
-    const role = report === undefined ? '' : textOf(report, 'role');
-    await tell(context, replica, role, report?.status.ready === true);
-  }
-  return processes.every((replica) => replica.state === 'running') ? EXIT.done : EXIT.negative;
-}
+      // A signal may not have arrived yet.
+      await tell(context, { ...cluster.processOf(id), ...defined({ state: STATE_AFTER[action] }) });
+    },
+  });
 
-/** Kills a replica (kill -9). */
-export async function clusterKill(context: Context, dir: string, which: WhichReplica): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const id = await findReplica(cluster, which);
-  await cluster.kill(id);
-  return tell(context, cluster.processOf(id));
-}
+export const CLUSTER: Rows = {
+  'cluster up': command({
+    about: 'start the replicas that are down',
+    uses: ['timeout'],
+    has: {
+      dir,
+      replicas: number('create this many replicas, 1 to 9, at the first start [5]', 1, 9),
+      port: number('give replica 1 this port; the others follow [15000]', 1, 65_535),
+      secure: {
+        yargs: () => ({ type: 'boolean', describe: 'use TLS and tokens, whose files are beside the data' }),
+      } as Kind<boolean | undefined>,
+      etcd: {
+        yargs: () => ({
+          describe: 'serve the etcd API, on this port for replica 1; the others follow [2379]',
+        }),
+      },
+    },
+    more: 'Options after -- are given to every kvd, now and at later starts.',
+    run: async (context, { dir, replicas, port, secure, etcd }, { kvdFlags: flags }) => {
+      const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(etcd), flags });
+      const stopped = cluster.idsOf('stopped');
+      if (stopped.length === 0) {
+        const [paused] = cluster.idsOf('paused');
+        if (paused !== undefined)
+          throw refused(
+            `replica ${paused} is paused: let it go on with: ${clusterCommand(`resume ${paused}`, dir)}`,
+          );
+        context.out.note(`the cluster in ${cluster.dir} is up already`);
+        for (const each of cluster.processes()) await tell(context, each);
+        return;
+      }
+      await start(context, cluster, stopped);
+      await cluster.secure();
+      for (const id of stopped) await tell(context, cluster.processOf(id));
+      if (cluster.secrets !== null)
+        context.out.advise(`TLS and tokens are on; kvctl gets in with ${cluster.secrets.kvctlFlags}`);
+    },
+  }),
 
-/** Freezes a replica (SIGSTOP): the process stays, and does nothing. */
-export async function clusterPause(context: Context, dir: string, which: WhichReplica): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const id = await findReplica(cluster, which);
-  cluster.signal(id, 'SIGSTOP');
-  return tell(context, { ...cluster.processOf(id), state: 'paused' });
-}
+  'cluster down': command({
+    about: 'stop the cluster',
+    uses: [],
+    has: { dir },
+    run: async (context, { dir }) => {
+      const cluster = openExisting(dir);
+      for (const id of await cluster.stopAll())
+        context.out.note(`kvctl: replica ${id} did not stop when asked and was killed`);
+      for (const each of cluster.processes()) await tell(context, each);
+    },
+  }),
 
-export async function clusterResume(context: Context, dir: string, which: WhichReplica): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const id = await findFormer(cluster, which, 'paused');
-  cluster.signal(id, 'SIGCONT');
-  return tell(context, { ...cluster.processOf(id), state: 'running' });
-}
+  'cluster status': command({
+    about: 'show the processes of the cluster',
+    uses: ['timeout'],
+    has: { dir },
+    more: 'Exits with 1 when a replica does not run.',
+    run: async (context, { dir }) => {
+      const cluster = openExisting(dir);
+      const processes = cluster.processes();
+      const reports = await cluster.reports(context.args.timeout);
+      for (const each of processes) {
+        const report = reports.find(({ id }) => id === each.id);
+        await tell(context, each, (report && textOf(report, 'role')) || null, report?.status.ready === true);
+      }
+      return processes.every(({ state }) => state === 'running') ? EXIT.done : EXIT.negative;
+    },
+  }),
+  'cluster kill <replica>': onReplica('kill', 'kill a replica (kill -9)'),
+  'cluster pause <replica>': onReplica('pause', 'freeze a replica (SIGSTOP)'),
+  'cluster resume <replica>': onReplica('resume', 'let a frozen replica go on'),
+  'cluster restart <replica>': command({
+    about: 'restart a replica',
+    uses: ['timeout'],
+    has: { dir, replica },
+    run: async (context, args) => {
+      const cluster = openExisting(args.dir);
+      const id = await findReplica(cluster, args.replica);
+      await cluster.stop(id);
+      await start(context, cluster, [id]);
+      await tell(context, cluster.processOf(id));
+    },
+  }),
+
+  'cluster add': command({
+    about: 'start one more replica',
+    uses: ['timeout'],
+    has: { dir, witness: flag('start a witness, which votes and stores no data') },
+    more: 'kvctl member add makes it a member.',
+    run: async (context, { dir, witness }) => {
+      const cluster = openExisting(dir);
+      if (cluster.isDown)
+        throw refused(`the cluster in ${cluster.dir} is down: start it with: ${clusterCommand('up', dir)}`);
+      const id = cluster.add(witness);
+      const { addresses } = cluster;
+      const leader = new MembersClient(addresses, context.timeoutMs, cluster.tls);
+      await start(context, cluster, [id]);
+      if (!(await until(READY_MS, async () => (await leader.ask()).waiting.some((each) => each.id === id))))
+        throw unavailable(`replica ${id} runs, but the leader has not heard of it`);
+      // The endpoints of this command may belong to another cluster.
+      const endpoints = context.endpoints.some((known) => addresses.includes(known))
+        ? ''
+        : ` -e ${addresses[0]}`;
+      context.out.note(`replica ${id} runs; make it a member with: kvctl member add ${id}${endpoints}`);
+      await tell(context, cluster.processOf(id));
+    },
+  }),
+  'cluster wipe <replica>': onReplica('wipe', 'kill a replica and remove its data'),
+  'cluster cut-off <replica>': onReplica('cut-off', 'cut a replica off from the others'),
+  'cluster reconnect <replica>': onReplica('reconnect', 'connect it with the others again'),
+  'cluster kill-role <replica> <role>': onReplica('kill-role', 'let a role of a replica fail', { role }),
+  'cluster restore-role <replica> <role>': onReplica('restore-role', 'bring the role back', { role }),
+  'cluster slow-disk <replica> <ms>': onReplica('slow-disk', 'let each write of a replica take longer', {
+    ms: readOr('add so many ms; 0 ends it', undefined, (ms) => wholeNumber('ms', ms, 0, SLOW_MS_MAX)),
+  }),
+
+  'cluster control': command({
+    about: 'do what lines of JSON on stdin ask for, for the console',
+    uses: [],
+    has: { dir },
+    run: async (context, { dir }) => (await import('./control.js')).clusterControl(context, dir),
+  }),
+};
 
 /**
- * Lets a replica inflict a fault on itself: it loses its connections to the others, a role, or the speed of its
- * disk.
+ * Starts replicas, and waits until they answer requests. With --timeout the wait includes the start. Without it a replica
+ * may verify its disk for any time, and then has READY_MS.
  */
-export async function clusterFault(
-  context: Context,
-  dir: string,
-  which: WhichReplica,
-  change: FaultChange,
-): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const id = await (change.cutOff === false
-    ? findFormer(cluster, which, 'cut-off')
-    : findReplica(cluster, which));
-  await setFaults(cluster, id, change);
-  return tell(context, cluster.processOf(id));
+async function start({ args }: Context, cluster: LocalCluster, ids: readonly number[]): Promise<void> {
+  await cluster.start(ids);
+  const wait = { timeoutMs: args.timeout ?? READY_MS, isWithStart: args.timeout !== undefined };
+  await Promise.all(ids.map((id) => cluster.waitReady(id, wait)));
 }
 
-/** Stops the replica if it runs, starts it, and waits until it answers requests. */
-export async function clusterRestart(context: Context, dir: string, which: WhichReplica): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const id = await findReplica(cluster, which);
-  await cluster.stop(id);
-  await cluster.start([id]);
-  await cluster.waitReady(id, readyWait(context));
-  return tell(context, cluster.processOf(id));
-}
-
-/** Starts one more replica, which joins the cluster and waits to be made a member. */
-export async function clusterAdd(context: Context, dir: string, witness: boolean): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  if (cluster.processes().every((replica) => replica.state === 'stopped'))
-    throw refused(`the cluster in ${cluster.dir} is down: start it with: ${clusterCommand('up', dir)}`);
-  const { id } = cluster.add(witness);
-  const leader = new MembersClient(cluster.addresses, context.timeoutMs, cluster.tls);
-  await cluster.start([id]);
-  await cluster.waitReady(id, readyWait(context));
-  await untilHeardOf(leader, id);
-  // The endpoints of this command may belong to another cluster.
-  const [address = ''] = cluster.addresses;
-  const endpoints = context.endpoints.some((known) => cluster.addresses.includes(known))
-    ? ''
-    : ` -e ${address}`;
-  context.out.note(`replica ${id} runs; make it a member with: kvctl member add ${id}${endpoints}`);
-  return tell(context, cluster.processOf(id));
-}
-
-/** Waits until the leader has heard of the replica. @throws CliError or KvdError when it does not */
-async function untilHeardOf(leader: MembersClient, id: number): Promise<void> {
-  const deadlineMs = performance.now() + READY_MS;
-  while (!(await leader.ask()).waiting.some((replica) => replica.id === id)) {
-    if (performance.now() > deadlineMs)
-      throw unavailable(`replica ${id} runs, but the leader has not heard of it`);
-    await sleep(POLL_MS);
-  }
-}
-
-/** Kills a replica and removes its data, as if its disk were lost. It stays down until it is restarted. */
-export async function clusterWipe(context: Context, dir: string, which: WhichReplica): Promise<ExitCode> {
-  const cluster = openExisting(dir);
-  const id = await findReplica(cluster, which);
-  if (cluster.processOf(id).state !== 'stopped') await cluster.kill(id);
-  cluster.wipe(id);
-  context.out.note(`replica ${id} has lost its disk; start it with: ${clusterCommand(`restart ${id}`, dir)}`);
-  return tell(context, cluster.processOf(id));
-}
-
-async function tell(
-  context: Context,
-  replica: ReplicaProcess,
-  role = '',
+function tell(
+  { out }: Context,
+  { id, address, pid, state }: ReplicaProcess,
+  role?: string | null,
   ready?: boolean,
-): Promise<ExitCode> {
-  const { id, address, pid, state } = replica;
-  const more = ready === undefined ? {} : { role: role === '' ? null : role, ready };
-  const words = [
-    `replica ${id}`,
-    address,
-    state,
-    ...(pid === null ? [] : [`pid ${pid}`]),
-    ...(role === '' ? [] : [role]),
-  ];
-  await context.out.result({ id, address, state, pid, ...more }, words.join('  '));
-  return EXIT.done;
+): Promise<void> {
+  const words = [`replica ${id}`, address, state, pid && `pid ${pid}`, role];
+  return out.result({ id, address, state, pid, role, ready }, words.filter(Boolean).join('  '));
 }

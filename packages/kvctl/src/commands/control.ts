@@ -8,119 +8,75 @@
  *
  * When stdin ends it finishes what it has begun, although the replica that asked may be gone by then.
  */
-import { resolve } from 'node:path';
-import { createInterface } from 'node:readline';
-import { cutLinks, mendLinks, shownCuts, type Sides } from '../cluster/cuts.js';
-import { setFaults } from '../cluster/faults.js';
-import type { LocalCluster } from '../cluster/local-cluster.js';
-import type { Context } from '../context.js';
+import type { JsonFields } from '@kvd/protocol';
 import { DRILLS } from '@kvd/trials/drill';
-import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';
+import { once } from 'node:events';
+import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { createInterface } from 'node:readline';
+import { isDeepStrictEqual } from 'node:util';
+import { inflict, setFaults } from '../cluster/faults.js';
+import type { LocalCluster } from '../cluster/local-cluster.js';
+import { openExisting } from '../cluster/open.js';
+import type { Context } from '../context.js';
+import { describeError, EXIT, exitCodeOf, refused, usage } from '../errors.js';
 import { parseObject } from '../http.js';
-import { openExisting } from './cluster.js';
 
 /** How long a replica that listens may take to get ready before that is taken for done. */
 const STARTED_MS = 3_000;
 
-type Fields = Readonly<Record<string, unknown>>;
+export async function clusterControl({ out }: Context, dir: string): Promise<void> {
+  /** The last piece of work on each replica. The next one on the same replica waits for it. */
+  const last = new Map<number, Promise<void>>();
 
-export async function clusterControl({ out }: Context, dir: string): Promise<ExitCode> {
-  const control = new Control(dir);
+  async function answer(asked: JsonFields): Promise<JsonFields | void> {
+    // The layout may have changed since the last time.
+    const cluster = openExisting(dir);
+    const authorization = typeof asked.authorization === 'string' ? asked.authorization : '';
+    if (asked.do === undefined) return shown(cluster);
+    if (asked.do === 'mend') return mendLinks(cluster, authorization);
+    if (asked.do === 'cut')
+      return cutLinks(cluster, asked.sides as Sides, Number(asked.seconds), authorization);
+    const id = cluster.check(Number(asked.replica));
+    const act = (): Promise<void> =>
+      asked.do === 'restart' ? restart(cluster, id) : inflict(cluster, id, asked.do, asked, authorization);
+    const work = (last.get(id) ?? Promise.resolve()).then(act, act);
+    last.set(id, work);
+    return work;
+  }
+
   const lines = createInterface(process.stdin);
   let isHeard = true;
-  const works = new Set<Promise<void>>();
+  let answered: Promise<unknown> = Promise.resolve();
   lines.on('line', (line) => {
-    const work = control.answer(parseObject(line)).then(async (answer) => {
-      if (isHeard) await out.write(`${JSON.stringify(answer)}\n`);
-      works.delete(work);
-    });
-    works.add(work);
+    const { id, ...asked } = parseObject(line);
+    const work = answer(asked)
+      .catch((error: unknown) => ({
+        [exitCodeOf(error) === EXIT.unavailable ? 'failed' : 'refused']: describeError(error).message,
+      }))
+      .then(async (fields) => {
+        if (isHeard) await out.write(`${JSON.stringify({ id, ...fields })}\n`);
+      });
+    answered = answered.then(() => work);
   });
-  await new Promise((resolve) => void lines.once('close', resolve));
+  await once(lines, 'close');
   isHeard = false;
-  await Promise.all(works);
-  return EXIT.done;
+  await answered;
 }
 
-class Control {
-  /** The last piece of work on each replica. The next one on the same replica waits for it. */
-  readonly #last = new Map<number, Promise<void>>();
-
-  constructor(readonly dir: string) {}
-
-  async answer({ id, ...asked }: Fields): Promise<Fields> {
-    try {
-      // The layout may have changed since the last time.
-      const cluster = openExisting(this.dir);
-      if (asked.do === undefined) return { id, directory: resolve(this.dir), ...shown(cluster) };
-      if (asked.do === 'cut' || asked.do === 'mend') {
-        await changeLinks(cluster, asked);
-        return { id };
-      }
-      const replica = cluster.check(Number(asked.replica));
-      const work = (this.#last.get(replica) ?? Promise.resolve()).then(() => act(cluster, replica, asked));
-      this.#last.set(
-        replica,
-        work.catch(() => undefined),
-      );
-      await work;
-      return { id };
-    } catch (error) {
-      const { message } = describeError(error);
-      return { id, [exitCodeOf(error) === EXIT.unavailable ? 'failed' : 'refused']: message };
-    }
-  }
-}
-
-function shown(cluster: LocalCluster): Fields {
+function shown(cluster: LocalCluster): JsonFields {
   const drills = DRILLS.map(({ name, about, whyNot }) => ({
     name,
     title: about,
     skipped: whyNot?.() ?? null,
   }));
   const replicas = cluster.processes().map(({ id, address, state }) => ({ id, address, state }));
-  return { replicas, drills, cuts: shownCuts(cluster) };
-}
-
-async function changeLinks(cluster: LocalCluster, asked: Fields): Promise<void> {
-  const authorization = headerOf(asked);
-  if (asked.do === 'mend') await mendLinks(cluster, authorization);
-  else await cutLinks(cluster, asked.sides as Sides, Number(asked.seconds), authorization);
-}
-
-function headerOf({ authorization }: Fields): string {
-  return typeof authorization === 'string' ? authorization : '';
-}
-
-async function act(cluster: LocalCluster, id: number, asked: Fields): Promise<void> {
-  const authorization = headerOf(asked);
-  const fault = (change: Parameters<typeof setFaults>[2]): Promise<void> =>
-    setFaults(cluster, id, change, authorization);
-  switch (asked.do) {
-    case 'kill':
-      return cluster.kill(id);
-    case 'restart':
-      return restart(cluster, id);
-    case 'pause':
-      return cluster.signal(id, 'SIGSTOP');
-    case 'resume':
-      return cluster.signal(id, 'SIGCONT');
-    case 'wipe':
-      if (cluster.processOf(id).state !== 'stopped') await cluster.kill(id);
-      return cluster.wipe(id);
-    case 'cut-off':
-      return fault({ cutOff: true });
-    case 'reconnect':
-      return fault({ cutOff: false });
-    case 'kill-role':
-      return fault({ kill: String(asked.role) });
-    case 'restore-role':
-      return fault({ restore: String(asked.role) });
-    case 'slow-disk':
-      return fault({ slowDiskMs: Number(asked.ms) });
-    default:
-      throw usage(`'${String(asked.do)}' is nothing that can be done`);
-  }
+  const cuts = readCuts(cluster)
+    .filter(({ between, pids }) =>
+      between.some((id, end) => pids[end] !== null && cluster.processOf(id).pid === pids[end]),
+    )
+    .map(({ between, untilMs }) => ({ between, endsInMs: untilMs - Date.now() }));
+  return { directory: cluster.dir, replicas, drills, cuts };
 }
 
 /** Resolves once the replica is ready, or runs without getting ready soon: the others may be down. */
@@ -130,4 +86,67 @@ async function restart(cluster: LocalCluster, id: number): Promise<void> {
   await cluster.waitReady(id, { timeoutMs: STARTED_MS, isWithStart: false }).catch((error: unknown) => {
     if (cluster.processOf(id).state === 'stopped') throw error;
   });
+}
+
+/** Groups of replicas that do not reach each other. */
+type Sides = readonly (readonly number[])[];
+
+/** A link that is cut. It is noted in DIR/cuts.json, so that every page can show it. */
+interface Cut {
+  readonly between: readonly number[];
+  /** The processes at both ends. The link is mended when both are gone. */
+  readonly pids: readonly (number | null)[];
+  readonly untilMs: number;
+}
+
+/**
+ * Both ends cut a link themselves, and mend it after a while.
+ *
+ * @throws CliError when a replica is missing or on two sides, or when it refuses
+ */
+async function cutLinks(
+  cluster: LocalCluster,
+  sides: Sides,
+  seconds: number,
+  authorization: string,
+): Promise<void> {
+  const ids = sides.flat().map((id) => cluster.check(id));
+  if (new Set(ids).size < ids.length) throw usage('a replica can only be on one side of a cut');
+  // A link is cut at the end that runs, if the other replica does not.
+  const able = cluster.idsOf('running', 'cut-off').filter((id) => ids.includes(id));
+  if (able.length === 0) throw refused('none of these replicas runs');
+  const ms = seconds * 1000;
+  const untilMs = Date.now() + ms;
+  const othersOf = (id: number): number[] => sides.filter((side) => !side.includes(id)).flat();
+  await Promise.all(
+    able.map((id) => setFaults(cluster, id, { cut: { from: othersOf(id), ms } }, authorization)),
+  );
+  const links = ids.flatMap((a) => othersOf(a).flatMap((b) => (a < b ? [[a, b]] : [])));
+  writeCuts(cluster, [
+    ...readCuts(cluster).filter(({ between }) => !links.some((link) => isDeepStrictEqual(link, between))),
+    ...links.map((between) => ({ between, pids: between.map((id) => cluster.processOf(id).pid), untilMs })),
+  ]);
+}
+
+/** Mends all links before their time. */
+async function mendLinks(cluster: LocalCluster, authorization: string): Promise<void> {
+  await Promise.all(
+    cluster.idsOf('running', 'cut-off').map((id) => setFaults(cluster, id, { mend: true }, authorization)),
+  );
+  writeCuts(cluster, []);
+}
+
+function readCuts({ dir }: LocalCluster): Cut[] {
+  try {
+    const cuts = JSON.parse(readFileSync(path.join(dir, 'cuts.json'), 'utf8')) as readonly Cut[];
+    return cuts.filter(({ untilMs }) => untilMs > Date.now());
+  } catch {
+    return [];
+  }
+}
+
+function writeCuts({ dir }: LocalCluster, cuts: readonly Cut[]): void {
+  const file = path.join(dir, 'cuts.json');
+  writeFileSync(`${file}.new`, JSON.stringify(cuts));
+  renameSync(`${file}.new`, file);
 }

@@ -1,59 +1,183 @@
 /**
- * `kvctl log` and `blame` show what was done to keys, by whom and why. `outcome` tells what became of an
- * operation. `compact` sets how much history is kept.
+ * `kvctl log` and `blame` show what was done to keys, by whom and why, and `explain` how it went through the replicas.
+ * `outcome` tells what became of an operation. `compact` sets how much history is kept.
  */
-import {
-  type Entry,
-  type HistoryOptions,
-  type HistoryRevision,
-  type KvdClient,
-  KvdError,
-  type OperationOutcome,
-} from '@kvd/client';
-import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, parseOperationId } from '@kvd/protocol';
-import type { Context } from '../context.js';
+import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
+import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
+import { ASKS, ASKS_KEYS, READS_KEYS } from '../cli/define/globals.js';
+import { at, flag, HOUR_MS, HOURS_MAX, maybe, number, text } from '../cli/option-kinds.js';
+import { command, type Rows } from '../cli/table.js';
+import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { parseBytes, parseKey, printableAs } from '../io/bytes.js';
-import { entryFields, eventFields, eventText, noteFields, noteText } from '../io/entries.js';
-import { outcomeFields } from '../io/results.js';
+import { type Change, type SlotLine, storyOf } from '../explain/slot-story.js';
+import { objectsIn } from '../http.js';
+import { percent } from '../io/bytes.js';
+import { entryFields, eventFields, eventText, noteFields, noteText, outcomeFields } from '../io/entries.js';
+import { askCluster } from '../replicas.js';
+import { RESTORE } from './restore.js';
 
-export interface LogArgs {
-  readonly key?: string | undefined;
-  readonly prefix?: string | undefined;
-  readonly fromRevision?: number | undefined;
-  readonly since?: number | undefined;
-  readonly limit?: number | undefined;
-  readonly last?: number | undefined;
+/** `log --last` holds this many revisions in memory. */
+const LAST_MAX = 100_000;
+
+const OUTCOMES = {
+  applied: [EXIT.done, 'it was done, once'],
+  never: [EXIT.negative, 'it was not done, and never will be'],
+  answered: [EXIT.done, 'it was done, and its client got the answer, which is no longer kept'],
+  forgotten: [
+    EXIT.unknown,
+    'its session is gone; nobody knows whether it was done, and it will not be done later',
+  ],
+} as const;
+
+const KEEP_DEFAULT = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS };
+
+export const HISTORY: Rows = {
+  'log [key]': command({
+    about: 'show what was done to keys, and by whom',
+    uses: READS_KEYS,
+    has: {
+      key: maybe('show the history of this key [all keys]'),
+      prefix: maybe('show all keys with this prefix'),
+      'from-revision': number('begin at this revision [the oldest kept]'),
+      since: at('begin at this time, such as 2026-01-31T12:00:00Z', 'from-revision'),
+      limit: number('print at most this many revisions, the oldest ones [all]'),
+      last: number('print only this many revisions, the newest ones [all]', 1, LAST_MAX),
+    },
+    more: 'The oldest revision comes first.',
+    run: async (context, { key, prefix, fromRevision, since, limit, last }) => {
+      if (key !== undefined && prefix !== undefined) throw usage('log takes KEY or --prefix P, not both');
+      if (limit !== undefined && last !== undefined) throw usage('--limit and --last exclude each other');
+      const range = key === undefined ? { prefix: context.bytes(prefix) } : { key: context.key(key) };
+      await context.withClient(async (client) => {
+        // It begins after the last revision before that time.
+        if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
+        const asked = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
+        for await (const done of last === undefined
+          ? client.history(asked)
+          : await lastOf(client, asked, last)) {
+          const { revision, events } = done;
+          const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
+          await context.out.result(
+            { revision, ...noteFields(done), events: events.map(eventFields) },
+            `${revision}\t${noteText(done)}${lines}`,
+          );
+        }
+      });
+    },
+  }),
+
+  'blame <key>': command({
+    about: 'show who set the value of a key, and why',
+    uses: READS_KEYS,
+    has: { key: text('the key'), all: flag('show every value that the history still has') },
+    more: 'Exits with 1 when there is no such key, or its history is gone.',
+    run: async (context, { key, all }) => {
+      const bytes = context.key(key);
+      return context.withClient((client) => (all ? blameAll : blamePresent)(context, client, bytes));
+    },
+  }),
+
+  'explain [key]': command({
+    about: 'tell how a change went through the replicas',
+    uses: ASKS_KEYS,
+    has: {
+      key: maybe('explain the last change of this key'),
+      slot: number('explain this slot of the log'),
+      revision: number('explain what made this revision'),
+      operation: maybe('explain the operation with this id'),
+    },
+    run: async (context, { slot, revision, operation, ...args }) => {
+      const key = args.key === undefined ? undefined : context.key(args.key);
+      const [asked, another] = Object.entries(
+        defined({ key: key && percent(key), slot, revision, operation }),
+      );
+      if (asked === undefined || another !== undefined)
+        throw usage('explain takes one of KEY, --slot N, --revision N and --operation ID');
+      checkOperation(operation);
+      const line = await askCluster(
+        context,
+        (body) => JSON.parse(body) as SlotLine,
+        'GET',
+        `/v1/slots?${asked.join('=')}`,
+      );
+      // Of the commands in the slot: the operation, or the last that changed the key.
+      const about = line.commands.findLast((change) =>
+        key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
+      );
+      await context.out.result(line, storyOf(line, about ?? null));
+    },
+  }),
+
+  'outcome [operation]': command({
+    about: 'find out whether an operation was done',
+    uses: ASKS_KEYS,
+    form: ({ idempotencyKey }) =>
+      idempotencyKey === undefined ? ['OPERATION', ASKS] : ['--idempotency-key', ASKS_KEYS],
+    has: {
+      operation: maybe('the id that the error named'),
+      'idempotency-key': maybe('ask about the HTTP request with this Idempotency-Key'),
+    },
+    more: 'An operation that was not done by now never will be. Exits with 1 for that, 0 if it was done.',
+    run: async (context, { operation, idempotencyKey }) => {
+      if ((operation === undefined) === (idempotencyKey === undefined))
+        throw usage('outcome needs an OPERATION, or --idempotency-key K');
+      checkOperation(operation);
+      return context.withClient(async (client) => {
+        const became = await client.outcome(operation ?? { idempotencyKey: idempotencyKey ?? '' });
+        const [exitCode, meaning] = OUTCOMES[became.status];
+        await context.out.result(outcomeFields(became), `${became.status}: ${meaning}`);
+        return exitCode;
+      });
+    },
+  }),
+  ...RESTORE,
+
+  'compact [revision]': command({
+    about: 'delete old history, or set what is kept',
+    uses: ASKS,
+    has: {
+      revision: number('delete the history up to this revision'),
+      'keep-revisions': number('always keep this many revisions; 0: no such bound', 0),
+      'keep-ms': number('always keep the history of this many milliseconds', 0),
+      'keep-hours': number('always keep the history of this many hours', 0, HOURS_MAX),
+      'keep-default': flag('keep as much as the options of kvd say, as if nothing had been set'),
+    },
+    run: async (context, { revision, keepRevisions, keepMs, keepHours, keepDefault }) => {
+      if (keepMs !== undefined && keepHours !== undefined)
+        throw usage('--keep-ms and --keep-hours exclude each other');
+      const ways = [
+        revision !== undefined,
+        (keepRevisions ?? keepMs ?? keepHours) !== undefined,
+        keepDefault,
+      ];
+      if (ways.filter(Boolean).length !== 1)
+        throw usage(
+          'compact needs a REVISION, or --keep-revisions N, --keep-ms MS, --keep-hours H, or --keep-default',
+        );
+      const keep = keepDefault
+        ? KEEP_DEFAULT
+        : { keepRevisions: keepRevisions ?? 0, keepMs: keepMs ?? (keepHours ?? 0) * HOUR_MS };
+      await context.withClient(async (client) => {
+        await (revision === undefined ? client.setRetention(keep, context.note) : client.compact(revision));
+        await context.out.result(
+          { status: 'ok' },
+          revision === undefined ? keepText(keep) : `compacted to revision ${revision}`,
+        );
+      });
+    },
+  }),
+};
+
+function checkOperation(id: string | undefined): void {
+  if (id !== undefined && parseOperationId(id) === null)
+    throw usage(`'${id}' is not the id of an operation, SESSION.NUMBER`);
 }
 
-/** Prints the history, the oldest revision first. */
-export async function log(
-  context: Context,
-  { key, prefix, fromRevision, since, limit, last }: LogArgs,
-): Promise<ExitCode> {
-  if (key !== undefined && prefix !== undefined) throw usage('log takes KEY or --prefix P, not both');
-  if (limit !== undefined && last !== undefined) throw usage('--limit and --last exclude each other');
-  const bytes = (text: string) => parseBytes(text, context.encoding);
-  const options = {
-    ...(key === undefined ? { prefix: bytes(prefix ?? '') } : { key: parseKey(key, context.encoding) }),
-    ...(fromRevision === undefined ? {} : { fromRevision }),
-    ...(limit === undefined ? {} : { limit }),
-  };
-  return context.withClient(async (client) => {
-    // It begins after the last revision before that time.
-    const from =
-      since === undefined ? {} : { fromRevision: (await client.revisionAt(since - 1)).revision + 1 };
-    const asked = { ...options, ...from, ...context.stopping };
-    for await (const done of last === undefined ? client.history(asked) : lastOf(client, asked, last)) {
-      const { revision, events } = done;
-      const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
-      await context.out.result(
-        { revision, ...noteFields(done), events: events.map(eventFields) },
-        `${revision}\t${noteText(done)}${lines}`,
-      );
-    }
-    return EXIT.done;
-  });
+function changesKey(change: Change, key: Uint8Array): boolean {
+  const [asText, asBase64] = [Buffer.from(key).toString(), Buffer.from(key).toString('base64')];
+  return [change, ...objectsIn(change.keys)].some(
+    (fields) => fields['key'] === asText || fields['keyBase64'] === asBase64,
+  );
 }
 
 /**
@@ -63,100 +187,57 @@ export async function log(
 const LOOK_BACK = 4;
 
 /**
- * Yields the last `count` revisions, the oldest first. A history can only be read forwards, so it is read in
+ * Returns the last `count` revisions, the oldest first. A history can only be read forwards, so it is read in
  * parts, from the present backwards.
  */
-export async function* lastOf(
-  client: Pick<KvdClient, 'history' | 'revision'>,
-  options: HistoryOptions,
-  count: number,
-): AsyncGenerator<HistoryRevision> {
+async function lastOf(client: KvdClient, options: HistoryOptions, count: number): Promise<HistoryRevision[]> {
   const { fromRevision: oldest = 1, signal } = options;
   let found: HistoryRevision[] = [];
-  let end = (await client.revision(signal === undefined ? {} : { signal })) + 1;
-  for (let step = count * LOOK_BACK; found.length < count && end > oldest; step *= LOOK_BACK) {
-    let start = Math.max(end - step, oldest);
-    const isAsked = start === options.fromRevision;
-    let part = await partOf(client, { ...options, fromRevision: start }, end, count, isAsked);
-    if (part === null) {
-      // The history does not go back so far. Read all that is kept.
-      start = oldest;
-      const { fromRevision: _, ...all } = options;
-      part = (await partOf(client, all, end, count, true)) ?? [];
+  let end = (await client.revision(defined({ signal }))) + 1;
+  const readToEnd = async (from: HistoryOptions): Promise<void> => {
+    const part: HistoryRevision[] = [];
+    for await (const done of client.history(from)) {
+      if (done.revision >= end) break;
+      if (part.push(done) > count) part.shift();
     }
     found = [...part, ...found].slice(-count);
+  };
+  for (let step = count * LOOK_BACK; found.length < count && end > oldest; step *= LOOK_BACK) {
+    const start = Math.max(end - step, oldest);
+    try {
+      await readToEnd({ ...options, fromRevision: start });
+    } catch (error) {
+      if (!isCompacted(error) || start === options.fromRevision) throw error;
+      // The history does not go back so far. Read all that is kept.
+      const { fromRevision: _, ...all } = options;
+      await readToEnd(all);
+      break;
+    }
     end = start;
   }
-  yield* found;
+  return found;
 }
 
-/**
- * Returns the last `count` revisions before `end`. Null when the history does not go back to the start,
- * unless `mustBeKept`.
- */
-async function partOf(
-  client: Pick<KvdClient, 'history'>,
-  options: HistoryOptions,
-  end: number,
-  count: number,
-  mustBeKept: boolean,
-): Promise<HistoryRevision[] | null> {
-  const part: HistoryRevision[] = [];
-  try {
-    for await (const done of client.history(options)) {
-      if (done.revision >= end) break;
-      part.push(done);
-      if (part.length > count) part.shift();
-    }
-    return part;
-  } catch (error) {
-    if (!mustBeKept && error instanceof KvdError && error.code === 'KVD_COMPACTED') return null;
-    throw error;
-  }
-}
-
-export interface BlameArgs {
-  readonly key: string;
-  readonly all: boolean;
-}
-
-export async function blame(context: Context, { key, all }: BlameArgs): Promise<ExitCode> {
-  const bytes = parseKey(key, context.encoding);
-  return context.withClient((client) =>
-    all ? blameAll(context, client, bytes) : blamePresent(context, client, bytes),
-  );
-}
+const isCompacted = (error: unknown): boolean => error instanceof KvdError && error.code === 'KVD_COMPACTED';
 
 /** Shows who set the present value of the key. */
 async function blamePresent(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
   const entry = await client.get(key);
-  if (entry === undefined) {
-    const message = `no such key: ${printableAs(context.encoding, key)} (--all shows who deleted it)`;
-    context.out.negative('KVD_NOT_FOUND', message);
-    return EXIT.negative;
-  }
-  const done = await revisionOf(client, key, entry);
-  if (done === undefined) {
-    context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so nobody knows who did it`);
-    return EXIT.negative;
-  }
-  const text = `${entry.modRevision}\t${noteText(done)}\n  ${printableAs(context.encoding, entry.value)}`;
-  await context.out.result({ ...entryFields(entry), ...noteFields(done) }, text);
-  return EXIT.done;
-}
-
-/** Finds the revision that changed the entry last. Undefined when it is compacted. */
-async function revisionOf(
-  client: KvdClient,
-  key: Uint8Array,
-  { modRevision }: Entry,
-): Promise<HistoryRevision | undefined> {
+  if (entry === undefined)
+    return context.out.negative(
+      'KVD_NOT_FOUND',
+      `no such key: ${context.shown(key)} (--all shows who deleted it)`,
+    );
   try {
-    for await (const done of client.history({ key, fromRevision: modRevision, limit: 1 })) return done;
+    for await (const done of client.history({ key, fromRevision: entry.modRevision, limit: 1 })) {
+      await tellBlame(context, done, entryFields(entry), entry.value);
+      return EXIT.done;
+    }
   } catch (error) {
-    if (!(error instanceof KvdError && error.code === 'KVD_COMPACTED')) throw error;
+    if (!isCompacted(error)) throw error;
   }
-  return undefined;
+  context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so nobody knows who did it`);
+  return EXIT.negative;
 }
 
 /** Shows every value and deletion that is kept, the oldest first. */
@@ -165,92 +246,24 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
   for await (const done of client.history({ key })) {
     for (const event of done.events) {
       isKnown = true;
-      const value = event.value === undefined ? '(deleted)' : printableAs(context.encoding, event.value);
-      const text = `${done.revision}\t${noteText(done)}\n  ${value}`;
-      await context.out.result({ ...eventFields(event), ...noteFields(done) }, text);
+      await tellBlame(context, done, eventFields(event), event.value);
     }
   }
   if (isKnown) return EXIT.done;
-  context.out.note(`kvctl: the history has nothing about ${printableAs(context.encoding, key)}`);
+  context.out.note(`kvctl: the history has nothing about ${context.shown(key)}`);
   return EXIT.negative;
 }
 
-export interface OutcomeArgs {
-  readonly operation?: string | undefined;
-  readonly idempotencyKey?: string | undefined;
-}
-
-/**
- * Tells whether an operation was done. Asking also decides: an operation that was not done by now never will
- * be.
- */
-export async function outcome(
+function tellBlame(
   context: Context,
-  { operation, idempotencyKey }: OutcomeArgs,
-): Promise<ExitCode> {
-  if ((operation === undefined) === (idempotencyKey === undefined))
-    throw usage('outcome needs an OPERATION, or --idempotency-key K');
-  if (operation !== undefined && parseOperationId(operation) === null)
-    throw usage(`'${operation}' is not the id of an operation, SESSION.NUMBER`);
-  return context.withClient(async (client) => {
-    const became = await client.outcome(operation ?? { idempotencyKey: idempotencyKey ?? '' });
-    await context.out.result(outcomeFields(became), OUTCOME_TEXTS[became.status]);
-    return OUTCOME_EXITS[became.status];
-  });
-}
-
-const OUTCOME_TEXTS = {
-  applied: 'applied: it was done, once',
-  never: 'never: it was not done, and never will be',
-  answered: 'answered: it was done, and its client got the answer, which is no longer kept',
-  forgotten:
-    'forgotten: its session is gone; nobody knows whether it was done, and it will not be done later',
-} as const satisfies Record<OperationOutcome['status'], string>;
-
-const OUTCOME_EXITS = {
-  applied: EXIT.done,
-  never: EXIT.negative,
-  answered: EXIT.done,
-  forgotten: EXIT.unknown,
-} as const satisfies Record<OperationOutcome['status'], ExitCode>;
-
-export interface CompactArgs {
-  readonly revision?: number | undefined;
-  readonly keepRevisions?: number | undefined;
-  readonly keepMs?: number | undefined;
-  readonly keepHours?: number | undefined;
-  readonly keepDefault: boolean;
-}
-
-const HOUR_MS = 3_600_000;
-const KEEP_DEFAULT = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS };
-
-export async function compact(context: Context, args: CompactArgs): Promise<ExitCode> {
-  const { revision, keepRevisions, keepMs, keepHours, keepDefault } = args;
-  if (keepMs !== undefined && keepHours !== undefined)
-    throw usage('--keep-ms and --keep-hours exclude each other');
-  const bounds = [keepRevisions, keepMs, keepHours].filter((bound) => bound !== undefined);
-  const ways = [revision !== undefined, bounds.length > 0, keepDefault].filter(Boolean).length;
-  if (ways !== 1)
-    throw usage(
-      'compact needs a REVISION, or --keep-revisions N, --keep-ms MS, --keep-hours H, or --keep-default',
-    );
-  return context.withClient(async (client) => {
-    if (revision !== undefined) {
-      await client.compact(revision);
-      await context.out.result({ status: 'ok' }, `compacted to revision ${revision}`);
-    } else {
-      const keep = keepDefault
-        ? KEEP_DEFAULT
-        : {
-            keepRevisions: keepRevisions ?? 0,
-            keepMs: keepMs ?? Math.round((keepHours ?? 0) * HOUR_MS),
-          };
-      await client.setRetention(keep, context.note);
-      await context.out.result({ status: 'ok' }, keepText(keep));
-    }
-    return EXIT.done;
-  });
+  done: HistoryRevision,
+  fields: JsonFields,
+  value?: Uint8Array,
+): Promise<void> {
+  return context.out.result(
+    { ...fields, ...noteFields(done) },
+    `${done.revision}\t${noteText(done)}\n  ${value ? context.shown(value) : '(deleted)'}`,
+  );
 }
 
 /** Describes the retention. 0 means no bound. A revision is kept while either bound keeps it. */

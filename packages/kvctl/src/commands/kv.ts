@@ -1,82 +1,241 @@
-/** `kvctl put`, `get`, `del` and `scan`. */
-import {
-  type Entry,
-  type KvdClient,
-  KvdError,
-  type PutOptions,
-  type PutResult,
-  type ScanOptions,
-} from '@kvd/client';
+/** The commands that work on keys: `kvctl put`, `get`, `del`, `scan`, `search` and `txn`. */
+import { type Entry, KvdError } from '@kvd/client';
+import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
-import type { Context } from '../context.js';
+import { CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
+import { at, flag, lease, many, maybe, number, read, text, ttlOf } from '../cli/option-kinds.js';
+import { command, type Rows } from '../cli/table.js';
+import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { type Encoding, escaped, parseBytes, parseKey, printableAs } from '../io/bytes.js';
-import { entryFields } from '../io/entries.js';
+import { parseObject } from '../http.js';
+import { type Encoding, escaped, parseBytes, percent } from '../io/bytes.js';
+import { entryFields, txnFields, txnText } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
-import { type PastArgs, revisionOf } from '../past.js';
+import { askCluster } from '../replicas.js';
+import { parseTxnText } from '../script/txn-text.js';
+import { revisionOf } from './restore.js';
 
-const VALUE_BYTES_MAX = 1024 * 1024;
 /** Room for two digits a byte, and for line ends. */
 const ENCODED_BYTES_MAX = 3 * VALUE_BYTES_MAX;
 const DELETE_ALL = `echo '{"then":[{"deleteRange":{"from":""}}]}' | kvctl txn -`;
 
-export interface PutArgs {
-  readonly key: string;
-  readonly value: string;
-  readonly lease?: number | undefined;
-  readonly keepLease: boolean;
-  readonly ifAbsent: boolean;
-  readonly ifRevision?: number | undefined;
-  /** The key ends by itself after so many ms. */
-  readonly ttl?: number | undefined;
-}
+/** JSON is longer than the request that it becomes. HTTP has the same limit. */
+const TXN_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
-export async function put(context: Context, args: PutArgs): Promise<ExitCode> {
-  const { key, value, lease, keepLease, ifAbsent, ifRevision, ttl: ttlMs } = args;
-  if (keepLease && lease !== undefined) throw usage('--lease and --keep-lease exclude each other');
-  if (ttlMs !== undefined && (keepLease || lease !== undefined))
-    throw usage('--ttl makes a lease of its own: it goes with neither --lease nor --keep-lease');
-  if (ifAbsent && ifRevision !== undefined) throw usage('--if-absent and --if-revision exclude each other');
-  const keyBytes = parseKey(key, context.encoding);
-  // Read before connecting, so that a slow producer does not use up the time of the operation.
-  const valueBytes = value === '-' ? await readValue(context.encoding) : parseBytes(value, context.encoding);
-  const options: PutOptions = {
-    ...context.note,
-    ...(lease === undefined ? {} : { lease }),
-    ...(keepLease ? { keepLease } : {}),
-    ...(ifAbsent ? { ifAbsent } : {}),
-    ...(ifRevision === undefined ? {} : { ifRevision }),
-  };
-  return context.withClient(async (client) => {
-    if (ttlMs === undefined) {
-      const { revision } = await client.put(keyBytes, valueBytes, options);
-      await context.out.result({ revision }, `revision ${revision}`);
-      return EXIT.done;
-    }
-    const { lease: own, revision } = await putFor(client, keyBytes, valueBytes, options, ttlMs);
-    await context.out.result({ revision, lease: String(own) }, `revision ${revision}`);
-    return EXIT.done;
-  });
-}
+/** Hits of one answer, which has at most 1 MiB even if they have long keys full of control characters. */
+const PAGE_HITS = 32;
 
-/** Puts the key under a lease that nobody renews. */
-async function putFor(
-  client: KvdClient,
-  key: Uint8Array,
-  value: Uint8Array,
-  options: PutOptions,
-  ttlMs: number,
-): Promise<PutResult & { readonly lease: number }> {
-  const lease = await client.lease.grant({ ttlMs });
-  try {
-    return { ...(await client.put(key, value, { ...options, lease: lease.id })), lease: lease.id };
-  } catch (error) {
-    // When the outcome is unknown, the key may be there, and needs its lease.
-    if (error instanceof KvdError && error.outcome === 'not-done')
-      await lease.revoke().catch(() => undefined);
-    throw error;
-  }
-}
+export const KEY_COMMANDS: Rows = {
+  'put <key> <value>': command({
+    about: 'store a value',
+    uses: CHANGES_KEYS,
+    has: {
+      key: text('the key'),
+      value: text('the value; - reads it from stdin'),
+      lease: lease('delete the key when this lease ends'),
+      'keep-lease': flag('leave the key attached to the lease that it has'),
+      ttl: read('delete the key after this many seconds', ttlOf),
+      'if-absent': flag('store it only if there is no such key'),
+      'if-revision': number('store it only if this revision changed the key last', 0),
+    },
+    more: 'Exits with 1 when a condition is false.',
+    run: async (context, { key, value, lease, keepLease, ifAbsent, ifRevision, ttl: ttlMs }) => {
+      if (keepLease && lease !== undefined) throw usage('--lease and --keep-lease exclude each other');
+      if (ttlMs !== undefined && (keepLease || lease !== undefined))
+        throw usage('--ttl makes a lease of its own: it goes with neither --lease nor --keep-lease');
+      if (ifAbsent && ifRevision !== undefined)
+        throw usage('--if-absent and --if-revision exclude each other');
+      const keyBytes = context.key(key);
+      // Read before connecting, so that a slow producer does not use up the time of the operation.
+      const bytes = value === '-' ? await readValue(context.encoding) : context.bytes(value);
+      const options = {
+        ...context.note,
+        ...defined({ lease, ifRevision }),
+        ...(keepLease && { keepLease }),
+        ...(ifAbsent && { ifAbsent }),
+      };
+      await context.withClient(async (client) => {
+        // Nobody renews this lease.
+        const own = ttlMs === undefined ? undefined : await client.lease.grant({ ttlMs });
+        try {
+          const { revision } = await client.put(keyBytes, bytes, {
+            ...options,
+            ...(own && { lease: own.id }),
+          });
+          await context.out.result({ revision, lease: own?.id.toString() }, `revision ${revision}`);
+        } catch (error) {
+          // When the outcome is unknown, the key may be there, and needs its lease.
+          if (error instanceof KvdError && error.outcome === 'not-done')
+            await own?.revoke().catch(() => undefined);
+          throw error;
+        }
+      });
+    },
+  }),
+
+  'get <keys..>': command({
+    about: 'print values',
+    uses: READS_KEYS,
+    has: {
+      keys: many('the key, or several'),
+      revision: number('read the key as it was at this revision'),
+      at: at('read the key as it was at this time, such as 2026-01-31T12:00:00Z'),
+      raw: flag('print the bytes of the value alone: no line end after text, no escapes on a terminal'),
+    },
+    more: 'Exits with 1 when there is no such key, or one of several is missing.',
+    run: async (context, { keys, raw, ...past }) => {
+      if (raw && context.out.format === 'json') throw usage('--raw and -o json exclude each other');
+      const wanted = keys.map((key) => context.key(key));
+      return context.withClient(async (client) => {
+        const then = await revisionOf(context, client, past);
+        // All values are of one revision.
+        const revision = then ?? (wanted.length > 1 ? await client.revision() : undefined);
+        const when = then === undefined ? '' : ` at revision ${then}`;
+        let exitCode: ExitCode = EXIT.done;
+        for (const key of wanted) {
+          const entry = await client.get(key, defined({ revision }));
+          if (entry !== undefined) await showValue(context, entry, raw);
+          else exitCode = context.out.negative('KVD_NOT_FOUND', `no such key${when}: ${context.shown(key)}`);
+        }
+        return exitCode;
+      });
+    },
+  }),
+
+  'del [key]': command({
+    about: 'delete a key, or all keys with a prefix',
+    uses: CHANGES_KEYS,
+    has: {
+      key: maybe('the key'),
+      prefix: maybe('delete all keys with this prefix'),
+      'if-revision': number('delete it only if this revision changed the key last'),
+    },
+    more: 'Exits with 1 when the condition is false.',
+    run: async (context, { key, prefix, ifRevision }) => {
+      if ((key === undefined) === (prefix === undefined)) throw usage('del needs either KEY or --prefix P');
+      if (prefix !== undefined && ifRevision !== undefined)
+        throw usage('--if-revision goes with KEY, not with --prefix');
+      // In a script an empty prefix is a variable that was not set.
+      if (prefix === '') throw usage(`--prefix needs at least one byte; to delete every key: ${DELETE_ALL}`);
+      const target = key === undefined ? { prefix: context.bytes(prefix) } : context.key(key);
+      await context.withClient(async (client) => {
+        const { revision, deleted } = await client.delete(target, {
+          ...context.note,
+          ...defined({ ifRevision }),
+          // Too many keys for one revision take several.
+          inParts: true,
+          onPart: (part) => context.out.note(`deleted ${part.deleted} so far`),
+        });
+        await context.out.result({ revision, deleted }, `deleted ${deleted}, revision ${revision}`);
+      });
+    },
+  }),
+
+  'scan [prefix]': command({
+    about: 'list entries in the order of their keys',
+    uses: READS_KEYS,
+    has: {
+      prefix: maybe('list keys with this prefix [all keys]'),
+      from: maybe('begin at this key'),
+      to: maybe('end before this key'),
+      limit: number('print at most this many entries [all]', 0),
+      reverse: flag('list the last key first'),
+      revision: number('read the keys as they were at this revision'),
+      at: at('read the keys as they were at this time, such as 2026-01-31T12:00:00Z'),
+      'keys-only': flag('print no values'),
+      count: flag('print only the number of entries'),
+    },
+    more: 'All entries are of one revision.',
+    run: async (context, args) => {
+      const { keysOnly, reverse, limit } = args;
+      if (args.count && (keysOnly || reverse || limit !== undefined))
+        throw usage('--count goes with none of --keys-only, --limit and --reverse');
+      const range = context.range(args);
+      await context.withClient(async (client) => {
+        const revision = await revisionOf(context, client, args);
+        const options = defined({ ...range, limit, keysOnly, reverse, revision, signal: context.stop });
+        if (args.count) {
+          const count = await client.count(options);
+          return context.out.result({ count }, String(count));
+        }
+        for await (const entry of client.scan(options)) {
+          const value = keysOnly ? '' : `\t${context.shown(entry.value)}`;
+          await context.out.result(entryFields(entry, keysOnly), `${context.shown(entry.keyBytes)}${value}`);
+        }
+      });
+    },
+  }),
+
+  'search <text>': command({
+    about: 'find text in keys and values',
+    uses: READS_KEYS,
+    has: {
+      text: text('the text'),
+      prefix: maybe('search only keys with this prefix'),
+      keys: flag('search only in keys'),
+      values: flag('search only in values'),
+      'ignore-case': flag('find the text in upper and lower case'),
+      limit: number('print at most this many entries [all]'),
+    },
+    more: 'It prints the values around the text. Exits with 1 when nothing is found.',
+    // The replica searches, and only what it found is sent.
+    run: async (
+      context,
+      { keys, values, prefix, ignoreCase, limit = Number.POSITIVE_INFINITY, text: typed },
+    ) => {
+      if (keys && values)
+        throw usage('--keys and --values exclude each other; without them both are searched');
+      const wanted = context.bytes(typed);
+      if (wanted.length === 0) throw usage('search needs a text of at least one byte');
+      const where = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percent(context.bytes(prefix))}`;
+      const asked = `/v1/search?text=${percent(wanted)}&${where}&ignore_case=${ignoreCase}&consistency=${context.consistency}`;
+      let found = 0;
+      let from: Uint8Array | null = new Uint8Array(0);
+      while (from !== null && found < limit && !context.stop?.aborted) {
+        const target: string = `${asked}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percent(from)}`;
+        const lines = await askCluster(
+          context,
+          (body) => body.split('\n').filter(Boolean).map(parseObject),
+          'GET',
+          target,
+        );
+        from = null;
+        for (const line of lines) {
+          const fields = new JsonObject(line, 'the answer', '');
+          if (line['more'] === true) from = fields.bytes('next');
+          else {
+            found++;
+            const excerpt =
+              'excerpt' in line || 'excerptBase64' in line
+                ? `\t${context.shown(fields.bytes('excerpt'))}`
+                : '';
+            await context.out.result(line, `${context.shown(fields.bytes('key'))}${excerpt}`);
+          }
+        }
+      }
+      if (found > 0) return EXIT.done;
+      context.out.note(`kvctl: nothing has ${context.shown(wanted)} in it`);
+      return EXIT.negative;
+    },
+  }),
+
+  'txn <file>': command({
+    about: 'run a transaction written in JSON',
+    uses: CHANGES_KEYS,
+    has: { file: text('the transaction; - reads it from stdin') },
+    more: 'docs/TRANSACTIONS.md describes the JSON. Exits with 1 when "if" is false and there is no "else".',
+    run: async (context, { file }) => {
+      const parts = parseTxnText(await readText(file, TXN_BYTES_MAX), context.encoding);
+      await context.withClient(async (client) => {
+        const result = await client.transact(parts, context.note);
+        await context.out.result(txnFields(result), txnText(result));
+        // A script must not go on as if it had been done.
+        if (!result.succeeded && parts.failure.length === 0)
+          throw new KvdError('KVD_CONDITION_FALSE', '"if" is false and there is no "else": nothing was done');
+      });
+    },
+  }),
+};
 
 /** Reads a value from stdin: as it is, or decoded from hex or base64, which tools break into lines. */
 export async function readValue(encoding: Encoding): Promise<Uint8Array> {
@@ -89,120 +248,14 @@ export async function readValue(encoding: Encoding): Promise<Uint8Array> {
   }
 }
 
-export interface GetArgs extends PastArgs {
-  readonly keys: readonly string[];
-  readonly raw: boolean;
-}
-
-/**
- * Prints the values in the order of the keys, all of one revision. As text, a value that is text without a line
- * end gets one, unless `raw` is set.
- */
-export async function get(context: Context, { keys, raw, ...past }: GetArgs): Promise<ExitCode> {
-  if (raw && context.out.format === 'json') throw usage('--raw and -o json exclude each other');
-  const wanted = keys.map((key) => parseKey(key, context.encoding));
-  return context.withClient(async (client) => {
-    const revision = await revisionOf(context, client, past);
-    const at = revision ?? (wanted.length > 1 ? await client.revision() : undefined);
-    let exitCode: ExitCode = EXIT.done;
-    for (const key of wanted) {
-      const entry = await client.get(key, at === undefined ? {} : { revision: at });
-      if (entry !== undefined) {
-        await showValue(context, entry, raw);
-        continue;
-      }
-      const then = revision === undefined ? '' : ` at revision ${revision}`;
-      context.out.negative('KVD_NOT_FOUND', `no such key${then}: ${printableAs(context.encoding, key)}`);
-      exitCode = EXIT.negative;
-    }
-    return exitCode;
-  });
-}
-
-async function showValue({ out, encoding }: Context, entry: Entry, raw: boolean): Promise<void> {
-  if (out.format === 'json') {
-    await out.result(entryFields(entry));
-    return;
-  }
+/** A value that is text without a line end gets one, unless `raw` is set. */
+async function showValue(context: Context, entry: Entry, raw: boolean): Promise<void> {
+  const { out } = context;
+  if (out.format === 'json') return out.result(entryFields(entry));
   const { value } = entry;
   const isText = isUtf8(value);
   // Anybody may have written the value, and a terminal obeys escape sequences.
-  if (out.isTerminal && !raw)
-    await out.write(isText ? escaped(entry.text()) : `${printableAs(encoding, value)}\n`);
+  if (out.isTerminal && !raw) await out.write(isText ? escaped(entry.text()) : `${context.shown(value)}\n`);
   else await out.write(value);
   if (!raw && isText && value.at(-1) !== 10) await out.write('\n');
-}
-
-export interface DelArgs {
-  readonly key?: string | undefined;
-  readonly prefix?: string | undefined;
-  readonly ifRevision?: number | undefined;
-}
-
-/**
- * Deletes a key, or all keys with a prefix. That is one revision, unless there are too many keys: then it is
- * several, and stderr shows the progress. Deleting nothing is no error.
- */
-export async function del(context: Context, { key, prefix, ifRevision }: DelArgs): Promise<ExitCode> {
-  if ((key === undefined) === (prefix === undefined)) throw usage('del needs either KEY or --prefix P');
-  if (prefix !== undefined && ifRevision !== undefined)
-    throw usage('--if-revision goes with KEY, not with --prefix');
-  // In a script an empty prefix is a variable that was not set.
-  if (prefix === '') throw usage(`--prefix needs at least one byte; to delete every key: ${DELETE_ALL}`);
-  const options = {
-    ...context.note,
-    ...(ifRevision === undefined ? {} : { ifRevision }),
-    inParts: true,
-    onPart: ({ deleted }: { readonly deleted: number }) => context.out.note(`deleted ${deleted} so far`),
-  };
-  const target =
-    key === undefined
-      ? { prefix: parseBytes(prefix ?? '', context.encoding) }
-      : parseKey(key, context.encoding);
-  return context.withClient(async (client) => {
-    const { revision, deleted } = await client.delete(target, options);
-    await context.out.result({ revision, deleted }, `deleted ${deleted}, revision ${revision}`);
-    return EXIT.done;
-  });
-}
-
-export interface ScanArgs extends PastArgs {
-  readonly prefix?: string | undefined;
-  readonly from?: string | undefined;
-  readonly to?: string | undefined;
-  readonly limit?: number | undefined;
-  readonly reverse: boolean;
-  readonly keysOnly: boolean;
-  readonly count: boolean;
-}
-
-export async function scan(context: Context, args: ScanArgs): Promise<ExitCode> {
-  if (args.count && (args.keysOnly || args.reverse || args.limit !== undefined)) {
-    throw usage('--count goes with none of --keys-only, --limit and --reverse');
-  }
-  const bytes = (text: string) => parseBytes(text, context.encoding);
-  const given: ScanOptions = {
-    ...(args.prefix === undefined ? {} : { prefix: bytes(args.prefix) }),
-    ...(args.from === undefined ? {} : { from: bytes(args.from) }),
-    ...(args.to === undefined ? {} : { to: bytes(args.to) }),
-    ...(args.limit === undefined ? {} : { limit: args.limit }),
-    keysOnly: args.keysOnly,
-    reverse: args.reverse,
-    ...context.stopping,
-  };
-  return context.withClient(async (client) => {
-    const revision = await revisionOf(context, client, args);
-    const options = { ...given, ...(revision === undefined ? {} : { revision }) };
-    if (args.count) {
-      const count = await client.count(options);
-      await context.out.result({ count }, String(count));
-      return EXIT.done;
-    }
-    for await (const entry of client.scan(options)) {
-      const text = args.keysOnly ? '' : `\t${printableAs(context.encoding, entry.value)}`;
-      const key = printableAs(context.encoding, entry.keyBytes);
-      await context.out.result(entryFields(entry, args.keysOnly), `${key}${text}`);
-    }
-    return EXIT.done;
-  });
 }

@@ -1,139 +1,181 @@
-/** `kvctl load` stores the entries of a file, and `kvctl dump` prints entries as a file that load reads. */
-import type { KvdClient } from '@kvd/client';
-import { bytesField, leaseField, PlainText } from '@kvd/protocol';
-import { stat } from 'node:fs/promises';
-import type { Context } from '../context.js';
-import { EXIT, type ExitCode, usage } from '../errors.js';
-import { type Encoding, parseBytes } from '../io/bytes.js';
-import { checkInput, nameOf, openText } from '../io/input.js';
-import { ProgressBar } from '../io/progress-bar.js';
-import type { LoadFormat } from '../load/formats.js';
-import { readEntries, type ReadOptions } from '../load/read.js';
-import { LoadTally, type Sample, storeEntries, type StoreOptions } from '../load/store.js';
+/** `kvctl load` stores the entries of a file or of an etcd, and `kvctl dump` prints entries as a file that load reads. */
+import { bytesField, leaseField } from '@kvd/protocol';
+import { readFileSync, statSync } from 'node:fs';
+import { AUTO, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
+import { flag, lease, maybe, number, oneOf } from '../cli/option-kinds.js';
+import { type Args, command, dashed, type Rows } from '../cli/table.js';
+import { type Context, defined } from '../context.js';
+import { EXIT, type ExitCode, reasonOf, usage } from '../errors.js';
+import { counted } from '../io/bytes.js';
+import { checkInput } from '../io/input.js';
+import { stopwatch, withProgress } from '../io/progress.js';
 
-export interface LoadArgs {
-  readonly file: string;
-  readonly format: LoadFormat;
-  readonly lease?: number | undefined;
-  readonly under?: string | undefined;
-  readonly fromLine?: number | undefined;
-}
+/** The options for loading a file, and those for --from. */
+const OF_FILE = ['format', 'under', 'lease', 'fromLine'] as const;
+const OF_FROM = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
+const LINES_MAX = 2 ** 31 - 1;
 
-type FileOptions = ReadOptions & StoreOptions & { readonly onBytes?: (bytes: number) => void };
+const PATIENCE_MS = 60_000;
 
-export async function load(context: Context, { file, ...args }: LoadArgs): Promise<ExitCode> {
-  const under = args.under === undefined ? undefined : folderOf(args.under, context.encoding);
-  await checkInput(file);
-  const startMs = performance.now();
-  const [bar, length] = [new ProgressBar('loading'), await lengthOf(file)];
-  let read = 0;
-  const tally = new LoadTally();
-  // Advice to load again must lead to the same keys.
-  const again = `kvctl load ${file}${args.format === 'auto' ? '' : ` --format ${args.format}`}${under ? ` --under ${args.under}` : ''}`;
-  try {
-    const onBytes = (bytes: number) => bar.show((read += bytes), length);
-    const { encoding, note, stop } = context;
-    const options = { ...args, file, under, encoding, stop, note, onBytes };
-    await context.withClient((client) => loadFile(client, file, options, tally, again));
-  } finally {
-    bar.end();
-    for (const note of notesOf(tally, file, again)) context.out.note(`kvctl: ${note}`);
-  }
-  const { loaded } = tally;
-  const ms = Math.round(performance.now() - startMs);
-  const leftOut = tally.places.count + tally.leased.count;
-  const json = { loaded, ...(leftOut === 0 ? {} : { leftOut }), ms };
-  await context.out.result(json, `loaded ${loaded} entries in ${(ms / 1000).toFixed(1)} s`);
-  return EXIT.done;
-}
+const FORMATS = [
+  'auto',
+  'jsonl',
+  'json',
+  'csv',
+  'tsv',
+  'env',
+  'yaml',
+  'toml',
+  'ini',
+  'etcd',
+  'consul',
+  'etcd-text',
+  'consul-text',
+] as const;
+export type LoadFormat = (typeof FORMATS)[number];
 
-function folderOf(name: string, encoding: Encoding): Uint8Array {
-  const bytes = parseBytes(name, encoding);
-  // In a script an empty name is a variable that was not set.
-  if (bytes.length === 0) throw usage('--under needs the name of a folder');
-  return bytes.at(-1) === SLASH ? bytes : Uint8Array.of(...bytes, SLASH);
-}
+const has = {
+  file: maybe('the file; - reads stdin'),
+  format: oneOf(FORMATS, `read the file as ${FORMATS.join(', ')} [auto: found out]`, AUTO),
+  under: maybe('put all keys below this folder'),
+  lease: lease('attach this lease to keys that had a lease [such keys are left out]'),
+  'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),
+  from: maybe('move the keys and leases of the etcd at this address, http://HOST:2379'),
+  prefix: maybe('with --from: only such keys [all]'),
+  delete: flag('with --from: delete keys that etcd does not have'),
+  'from-user': maybe("etcd's user; KVCTL_FROM_PASSWORD has the password"),
+  'from-ca': maybe("file with the CA of etcd's certificate"),
+  'from-cert': maybe('file with the certificate to show etcd'),
+  'from-key': maybe('file with its key'),
+};
 
-const SLASH = 0x2f;
+export const LOAD: Rows = {
+  'load [file]': command({
+    about: 'store the entries of a file, or of an etcd',
+    uses: CHANGES_KEYS,
+    has,
+    run: async (context, args) => {
+      const { file, from } = args;
+      if ((file === undefined) === (from === undefined))
+        throw usage('load takes a file (- is stdin), or the address of an etcd with --from');
+      const idle = (file === undefined ? OF_FILE : OF_FROM).find(
+        (name) => args[name] !== undefined && args[name] !== (name === 'format' ? 'auto' : false),
+      );
+      if (idle !== undefined)
+        throw usage(`--${dashed(idle)} goes with ${file === undefined ? 'a file' : '--from'}`);
+      return file === undefined ? loadFrom(context, args) : load(context, file, args);
+    },
+  }),
 
-/**
- * Stores every entry of a file.
- *
- * @throws CliError refused for the first entry that cannot be stored, KvdError for the first put that failed.
- *   Both name the line, and say how many entries are stored and how to go on.
- */
-export async function loadFile(
-  client: KvdClient,
+  'dump [prefix]': command({
+    about: 'print entries as JSON lines for load',
+    uses: READS_KEYS,
+    has: { prefix: maybe('print keys with this prefix [all keys]') },
+    run: async (context, { prefix }) => {
+      const range = defined({ prefix: context.bytes(prefix), signal: context.stop });
+      let leased = 0;
+      let isEmpty = true;
+      await context.withClient(async (client) => {
+        for await (const { keyBytes, value, lease } of client.scan(range)) {
+          isEmpty = false;
+          // The field `lease` keeps load from making the key permanent.
+          const line = {
+            ...bytesField('key', keyBytes),
+            ...bytesField('value', value),
+            ...leaseField(lease),
+          };
+          if (lease !== 0) leased++;
+          await context.out.write(`${JSON.stringify(line)}\n`);
+        }
+      });
+      // Whoever names a file here would believe that it was written.
+      if (isEmpty && prefix) context.out.note(`kvctl: no key begins with '${prefix}'; a dump goes to stdout`);
+      if (leased > 0)
+        context.out.note(
+          `kvctl: keys with a lease: ${leased}, marked with "lease"; kvctl load leaves them out, or attaches them to --lease`,
+        );
+    },
+  }),
+};
+
+async function load(
+  context: Context,
   file: string,
-  { onBytes, ...options }: FileOptions = {},
-  tally = new LoadTally(),
-  again = `kvctl load ${file}`,
-): Promise<LoadTally> {
-  const entries = readEntries(openText(file, onBytes, new PlainText(true)), options);
-  const stopped = await storeEntries(client, entries, tally, options);
-  if (stopped === null) return tally;
-  const { line, error } = stopped;
-  if (error instanceof Error)
-    error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${howToGoOn(again, line, tally.loaded)}`;
-  throw error;
-}
-
-function howToGoOn(again: string, line: number, stored: number): string {
-  if (stored === 0) return 'Nothing is stored.';
-  const entries = stored === 1 ? '1 entry is' : `${stored} entries are`;
-  return `${entries} stored; once the line is right, go on with: ${again} --from-line ${line}`;
-}
-
-/** Remarks on a loaded file: what was left out, and how to load it. */
-function notesOf({ places, leased, notes }: LoadTally, file: string, again: string): string[] {
-  const texts = notes.shown.map((note) => `${nameOf(file)}: ${note}`);
-  if (notes.count > notes.shown.length)
-    texts.push(`… and ${notes.count - notes.shown.length} more such lines`);
-  if (places.count > 0)
-    texts.push(`left out, because only the owner of a lock or an election can use them: ${listOf(places)}`);
-  if (leased.count > 0)
-    texts.push(
-      `left out, because they had a lease: ${listOf(leased)}; to load them with a new lease: ` +
-        `${again} --lease "$(kvctl lease grant SECONDS)"`,
+  { format, under, lease, fromLine }: Args<typeof has>,
+): Promise<void> {
+  const { encoding, note, stop, out } = context;
+  // In a script an empty name is a variable that was not set.
+  if (under === '') throw usage('--under needs the name of a folder');
+  await checkInput(file);
+  const took = stopwatch();
+  const length = file === '-' ? 0 : statSync(file).size;
+  const { FileLoad } = await import('../load/file-load.js');
+  const loading = new FileLoad(file, defined({ format, under, lease, fromLine, encoding, note, stop }));
+  let read = 0;
+  try {
+    await withProgress('loading', '', (show) =>
+      context.withClient((client) => loading.run(client, (bytes) => show((read += bytes), length))),
     );
-  return texts;
+  } finally {
+    for (const remark of loading.remarks()) out.note(`kvctl: ${remark}`);
+  }
+  const { loaded, leftOut } = loading;
+  const [ms, time] = took();
+  await out.result({ loaded, ...(leftOut > 0 && { leftOut }), ms }, `loaded ${loaded} entries in ${time}`);
 }
 
-function listOf({ count, shown }: Sample): string {
-  return `${count} ${count === 1 ? 'key' : 'keys'} (${shown.join(', ')}${count > shown.length ? ', …' : ''})`;
+/** Moves the keys and leases of an etcd, and compares both at the end. */
+async function loadFrom(
+  context: Context,
+  { from: url = '', fromUser: user = '', ...args }: Args<typeof has>,
+): Promise<ExitCode> {
+  const { out, note } = context;
+  const { EtcdGateway, EtcdMove } = await import('../load/move-etcd.js');
+  const tls = {
+    ca: readPem('ca', args.fromCa),
+    cert: readPem('cert', args.fromCert),
+    key: readPem('key', args.fromKey),
+  };
+  // Not an option, because everybody on the machine can read those.
+  const password = process.env.KVCTL_FROM_PASSWORD ?? '';
+  const etcd = new EtcdGateway({ url, user, password, tls }, context.stop);
+  const took = stopwatch();
+  // A busy cluster may need more time, and moving many keys takes long anyway.
+  const asking = { ...note, timeoutMs: context.args.timeout ?? PATIENCE_MS };
+  const options = { prefix: context.bytes(args.prefix), deletes: args.delete, asking };
+  const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
+    'moving',
+    'keys',
+    (onPage) => context.withClient((client) => new EtcdMove(etcd, client, { ...options, onPage }).run()),
+  ).finally(() => etcd.close());
+  if (tooLarge.count > 0)
+    out.note(`kvctl: left out, because kvd takes keys up to 4 KiB and values up to 1 MiB: ${tooLarge.text}`);
+  if (different.count > 0) out.note(`kvctl: not as in etcd: ${different.text}; run this again`);
+  if (extra.count > 0) out.note(`kvctl: only in kvd: ${extra.text}; --delete removes such keys`);
+  const isEqual = different.count + tooLarge.count === 0;
+  const [ms, time] = took();
+  const verdict = isEqual ? `all ${keys} keys of etcd are here` : `${keys} keys are in etcd`;
+  await out.result(
+    {
+      revision,
+      keys,
+      moved,
+      leases,
+      deleted,
+      tooLarge: tooLarge.count,
+      different: different.count,
+      onlyHere: extra.count,
+      ms,
+    },
+    `moved ${counted(moved, 'key')} and ${counted(leases, 'lease')} in ${time}; ${verdict} as of revision ${revision}`,
+  );
+  return isEqual ? EXIT.done : EXIT.negative;
 }
 
-/** The length of the file in bytes. 0 for stdin, whose length is unknown. */
-async function lengthOf(file: string): Promise<number> {
-  return file === '-' ? 0 : (await stat(file)).size;
-}
-
-/**
- * Prints entries as JSON lines. Keys with a lease have the field `lease`, so that load makes none of them
- * permanent.
- */
-export async function dump(context: Context, prefix: string): Promise<ExitCode> {
-  const range = parseBytes(prefix, context.encoding);
-  let leased = 0;
-  let isEmpty = true;
-  await context.withClient(async (client) => {
-    for await (const entry of client.scan({ prefix: range, ...context.stopping })) {
-      isEmpty = false;
-      const line = {
-        ...bytesField('key', entry.keyBytes),
-        ...bytesField('value', entry.value),
-        ...leaseField(entry.lease),
-      };
-      if (entry.lease !== 0) leased++;
-      await context.out.write(`${JSON.stringify(line)}\n`);
-    }
-  });
-  // Whoever names a file here would believe that it was written.
-  if (isEmpty && prefix !== '')
-    context.out.note(`kvctl: no key begins with '${prefix}'; a dump goes to stdout`);
-  if (leased > 0)
-    context.out.note(
-      `kvctl: keys with a lease: ${leased}, marked with "lease"; kvctl load leaves them out, or attaches them to --lease`,
-    );
-  return EXIT.done;
+function readPem(name: string, file: string | undefined): string | undefined {
+  try {
+    return file === undefined ? undefined : readFileSync(file, 'utf8');
+  } catch (error) {
+    throw usage(`--from-${name}: ${file}: ${reasonOf(error)}`);
+  }
 }

@@ -1,117 +1,232 @@
 /**
- * `kvctl lock` and `kvctl elect`: hold a lock or a leadership while a program runs, or until stdin closes.
- * The program's own writes are not fenced automatically. It gets the token, and is fenced when its
- * transactions compare that with the createRevision of the holder's key.
+ * `kvctl lease`, `lock` and `elect`. The last two hold a lock or a leadership while a program runs, or until stdin closes.
+ * The program's own writes are not fenced automatically. It gets the token, and is fenced when its transactions compare
+ * that with the createRevision of the holder's key.
  */
-import { type Entry, type KvdClient, KvdError } from '@kvd/client';
-import { bytesField } from '@kvd/protocol';
-import type { Context } from '../context.js';
+import { type Entry, type KvdClient, KvdError, type LeaseStatus } from '@kvd/client';
+import { bytesField, type JsonFields, leaseJson } from '@kvd/protocol';
+import { ASKS, CHANGES, CHANGES_KEYS, READS, READS_KEYS } from '../cli/define/globals.js';
+import { flag, leaseOf, maybe, program, read, readOr, text, ttlOf } from '../cli/option-kinds.js';
+import { command, type Rows } from '../cli/table.js';
+import { type Context, defined } from '../context.js';
 import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
-import { parseBytes, parseName, printable } from '../io/bytes.js';
+import { parseName, printable } from '../io/bytes.js';
 import { isPlaceInQueue } from '../load/entry.js';
 import { runProgram } from '../program/program.js';
-import { anyAborted, type Stop, stoppable } from '../stop.js';
+import { anyAborted, type Stop } from '../stop.js';
 
 /** Time to find out who has a lock. Without a majority there is no answer. */
 const OWNER_MS = 1_000;
 
-/** A lock or a leadership that is held. */
-interface Held {
-  readonly what: string;
-  readonly token: number;
-  /** Fires when it is lost. */
-  readonly signal: AbortSignal;
-  readonly ttlMs: number;
-  readonly fields: Readonly<Record<string, unknown>>;
-  /** Variables for the program. */
-  readonly env: Readonly<Record<string, string>>;
-  giveBack(): Promise<void>;
-}
+const DEFAULT_LOCK_TTL = '10';
+const lockName = text('the name of the lock or the election');
+const lockTtl = `free it this many seconds after this process died [${DEFAULT_LOCK_TTL}]`;
+const leaseId = readOr('the number that lease grant printed', undefined, leaseOf);
+const ENDED = 'Exits with 1 when the lease has ended.';
 
-export interface LockArgs {
-  readonly name: string;
-  /** In ms. */
-  readonly ttl: number;
-  /** Fail at once when somebody else has the lock. */
-  readonly try: boolean;
-  readonly program: readonly string[];
-}
-
-export interface ElectArgs {
-  readonly name: string;
-  readonly value?: string | undefined;
-  /** In ms. */
-  readonly ttl: number;
-  readonly observe: boolean;
-  readonly program: readonly string[];
-}
-
-export async function lock(context: Context, args: LockArgs): Promise<ExitCode> {
-  const { ttl: ttlMs, try: tryOnce } = args;
-  const name = parseName(args.name, context.encoding);
-  return holding(context, args.program, async (client, stop) => {
-    const held = await unlessTaken(
-      client,
-      `kvd/lock/${name}/`,
-      client.lock.acquire(name, {
-        ttlMs,
-        tryOnce,
-        ...context.note,
-        ...waiting(context),
-        signal: stop.signal,
-        value: context.principal,
+export const LEASES: Rows = {
+  'lease grant <seconds>': command({
+    about: 'create a lease and print its number',
+    uses: ASKS,
+    has: { seconds: readOr('end the lease when nobody renews it for this long', undefined, ttlOf) },
+    more: 'kvctl put --lease attaches keys, which are deleted when the lease ends.',
+    run: (context, { seconds: ttlMs }) =>
+      context.withClient(async (client) => {
+        // kvctl does not renew the lease, which outlives this process. Who needs it longer renews it.
+        const lease = String((await client.lease.grant({ ttlMs, ...context.note })).id);
+        await context.out.result({ lease, ttlMs }, lease);
       }),
-    );
-    return {
-      what: `lock ${name}`,
-      token: held.token,
-      signal: held.signal,
-      ttlMs,
-      fields: { lock: name, token: held.token, key: held.key },
-      env: { KVD_LOCK_NAME: name, ...environmentOf(held) },
-      giveBack: () => held.release(context.note),
-    };
-  });
+  }),
+
+  'lease revoke <lease>': command({
+    about: 'end a lease and delete its keys',
+    uses: CHANGES,
+    has: { lease: leaseId },
+    run: (context, { lease }) =>
+      context.withClient(async (client) => {
+        const { revision, deleted } = await client.lease.revoke(lease, context.note);
+        await context.out.result(
+          { lease: String(lease), ttlMs: 0, revision, deleted },
+          `deleted ${deleted}, revision ${revision}`,
+        );
+      }),
+  }),
+
+  'lease keep-alive <lease>': command({
+    about: 'renew a lease for its full time',
+    uses: ASKS,
+    has: { lease: leaseId },
+    more: ENDED,
+    run: (context, { lease }) =>
+      context.withClient(async (client) => {
+        await client.lease.keepAlive(lease);
+        const { ttlMs } = (await client.lease.show(lease)) ?? {};
+        if (ttlMs === undefined) return ended(context, lease);
+        return context.out.result({ lease: String(lease), ttlMs }, `lives for ${ttlMs / 1_000} s`);
+      }),
+  }),
+
+  'lease show <lease>': command({
+    about: 'show the time left and the keys of a lease',
+    uses: READS,
+    has: { lease: leaseId },
+    more: ENDED,
+    run: (context, { lease }) =>
+      context.withClient(async (client) => {
+        const status = await client.lease.show(lease);
+        return status === undefined ? ended(context, lease) : tellLease(context, status, true);
+      }),
+  }),
+
+  'lease list': command({
+    about: 'list all leases',
+    uses: READS,
+    run: (context) =>
+      context.withClient(async (client) => {
+        for await (const status of client.lease.list()) await tellLease(context, status, false);
+      }),
+  }),
+
+  'lock <name> [program]': command({
+    about: 'hold a lock while a program runs',
+    uses: CHANGES_KEYS,
+    has: {
+      name: lockName,
+      program,
+      ttl: readOr(lockTtl, DEFAULT_LOCK_TTL, ttlOf),
+      try: flag('exit with 1 when the lock is taken, instead of waiting'),
+    },
+    more: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
+    run: async (context, { ttl: ttlMs, try: tryOnce, ...args }) => {
+      const name = parseName(args.name, context.encoding);
+      return holding(context, { kind: 'lock', name, ttlMs, words: args.program }, async (client, options) => {
+        const held = await client.lock.acquire(name, { ...options, tryOnce, value: context.principal });
+        return [held, () => held.release(context.note)];
+      });
+    },
+  }),
+
+  'elect <name> [value] [program]': command({
+    about: 'become the leader, or print who it is',
+    uses: [...READS_KEYS, ...CHANGES],
+    form: ({ value }) => (value === undefined ? ['NAME', READS_KEYS] : ['NAME VALUE', CHANGES_KEYS]),
+    has: {
+      name: lockName,
+      value: maybe('what others see of this leader, as an address'),
+      program,
+      ttl: read(lockTtl, ttlOf),
+      observe: flag('without VALUE: print every new leader, too'),
+    },
+    more: 'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.',
+    run: async (context, { ttl, observe, program: words, ...args }) => {
+      if (args.value === undefined && ttl !== undefined)
+        throw usage('--ttl goes with a VALUE to stand for election with');
+      const name = parseName(args.name, context.encoding);
+      if (args.value === undefined) {
+        if (words.length > 0) throw usage('elect needs a VALUE to stand for election with');
+        return tellLeaders(context, name, observe);
+      }
+      if (observe) throw usage('--observe goes with no VALUE');
+      const value = context.bytes(args.value);
+      const wish = { name, ttlMs: ttl ?? ttlOf(DEFAULT_LOCK_TTL), words, fields: bytesField('value', value) };
+      return holding(context, { kind: 'election', ...wish }, async (client, options) => {
+        const office = await client.election(name).campaign(value, options);
+        return [office, () => office.resign(context.note)];
+      });
+    },
+  }),
+};
+
+function ended({ out }: Context, id: number): ExitCode {
+  return out.negative('KVD_LEASE_NOT_FOUND', `lease ${id} has expired, was revoked or never was`);
 }
 
-export async function elect(context: Context, args: ElectArgs): Promise<ExitCode> {
-  const { ttl: ttlMs, observe, program } = args;
-  const name = parseName(args.name, context.encoding);
-  if (args.value === undefined) {
-    if (program.length > 0) throw usage('elect needs a VALUE to stand for election with');
-    return observe ? observeLeaders(context, name) : showLeader(context, name);
-  }
-  if (observe) throw usage('--observe goes with no VALUE');
-  const value = parseBytes(args.value, context.encoding);
-  return holding(context, program, async (client, stop) => {
-    const office = await unlessTaken(
-      client,
-      `kvd/election/${name}/`,
-      client
-        .election(name)
-        .campaign(value, { ttlMs, ...context.note, ...waiting(context), signal: stop.signal }),
-    );
-    return {
-      what: `election ${name}`,
-      token: office.token,
-      signal: office.signal,
-      ttlMs,
-      fields: { election: name, ...bytesField('value', value), token: office.token, key: office.key },
-      env: { KVD_ELECTION_NAME: name, ...environmentOf(office) },
-      giveBack: () => office.resign(context.note),
-    };
-  });
+function tellLease(
+  { out }: Context,
+  { id, ttlMs, remainingMs, keys }: LeaseStatus,
+  withKeys: boolean,
+): Promise<void> {
+  const lines = [
+    `${id}\t${remainingMs / 1_000} s left of ${ttlMs / 1_000} s`,
+    ...(withKeys ? keys.map(printable) : []),
+  ];
+  return out.result(leaseJson({ lease: id, ttlMs, remainingMs, keys }, withKeys), lines.join('\n  '));
 }
 
-/** The condition for writes under this lock: the createRevision of its key is still the token. */
-function environmentOf({
-  token,
-  key,
-}: {
+/** A lock or a leadership that is wanted. */
+interface Wish {
+  readonly kind: 'lock' | 'election';
+  readonly name: string;
+  readonly ttlMs: number;
+  /** The program to run. Empty: it is held until stdin closes. */
+  readonly words: readonly string[];
+  /** More for the line of JSON. */
+  readonly fields?: JsonFields;
+}
+
+interface Held {
+  /** The condition for writes under this lock: the createRevision of `key` is still the token. */
   readonly token: number;
   readonly key: string;
-}): Record<string, string> {
-  return { KVD_LOCK_TOKEN: String(token), KVD_LOCK_KEY: key };
+  /** Fires when it is lost. */
+  readonly signal: AbortSignal;
+}
+
+function holding(
+  context: Context,
+  { kind, name, ttlMs, words, fields }: Wish,
+  acquire: (
+    client: KvdClient,
+    options: { readonly ttlMs: number },
+  ) => Promise<[held: Held, giveBack: () => Promise<void>]>,
+): Promise<ExitCode> {
+  const { out, note, isShell } = context;
+  if (words.length === 0 && isShell) throw usage('in the shell this needs -- and a program to run');
+  return context.untilStopped(async (client, stop) => {
+    // Without --timeout, waiting has no end.
+    const options = { ttlMs, ...note, ...defined({ timeoutMs: context.args.timeout }), signal: stop.signal };
+    const [{ token, key, signal }, giveBack] = await unlessTaken(
+      client,
+      `kvd/${kind}/${name}/`,
+      acquire(client, options),
+    );
+    try {
+      // A signal may have come before the program could hear of it.
+      if (stop.by !== null) return stop.exitCode;
+      let exitCode: ExitCode;
+      if (words.length > 0) {
+        const env = {
+          [`KVD_${kind.toUpperCase()}_NAME`]: name,
+          KVD_LOCK_TOKEN: String(token),
+          KVD_LOCK_KEY: key,
+        };
+        // The shell reads its own lines from stdin.
+        exitCode = await runProgram({
+          words,
+          env,
+          permit: { signal, ttlMs },
+          stop,
+          out,
+          ...(isShell && { input: '' }),
+        });
+      } else {
+        await out.result({ [kind]: name, ...fields, token, key }, `token ${token}`);
+        await untilClosed(signal, stop);
+        exitCode = stop.by === null ? EXIT.done : stop.exitCode;
+      }
+      // The loss is an error whatever the program did: it may have run at the same time as the next holder.
+      signal.throwIfAborted();
+      return exitCode;
+    } finally {
+      // When it cannot be given back, its lease ends by itself, and nobody waits longer than that.
+      if (!signal.aborted)
+        await giveBack().catch((error: unknown) =>
+          out.note(
+            `kvctl: ${kind} ${name} was not given back and ends with its lease: ${describeError(error).message}`,
+          ),
+        );
+    }
+  });
 }
 
 /**
@@ -140,60 +255,6 @@ async function ownerIn(client: KvdClient, queue: string): Promise<Uint8Array | u
   return first?.value;
 }
 
-/** Without --timeout, waiting has no end. */
-function waiting(context: Context): { timeoutMs?: number } {
-  return context.isTimeoutGiven ? { timeoutMs: context.timeoutMs } : {};
-}
-
-async function holding(
-  context: Context,
-  program: readonly string[],
-  acquire: (client: KvdClient, stop: Stop) => Promise<Held>,
-): Promise<ExitCode> {
-  if (program.length === 0 && context.isShell) throw usage('in the shell this needs -- and a program to run');
-  return stoppable(context.stop, (stop) =>
-    context.withClient(async (client) => {
-      const held = await acquire(client, stop);
-      try {
-        return await hold(context, held, program, stop);
-      } finally {
-        await giveBack(context, held);
-      }
-    }),
-  );
-}
-
-async function hold(context: Context, held: Held, program: readonly string[], stop: Stop): Promise<ExitCode> {
-  // A signal may have come before the program could hear of it.
-  if (stop.by !== null) return stop.exitCode;
-  let exitCode: ExitCode = EXIT.done;
-  if (program.length > 0) {
-    const { env } = held;
-    // The shell reads its own lines from stdin.
-    const input = context.isShell ? { input: '' } : {};
-    exitCode = await runProgram({ words: program, env, permit: held, stop, out: context.out, ...input });
-  } else {
-    await context.out.result(held.fields, `token ${held.token}`);
-    await untilClosed(held.signal, stop);
-    if (stop.by !== null) exitCode = stop.exitCode;
-  }
-  // The loss is an error whatever the program did: it may have run at the same time as the next holder.
-  if (held.signal.aborted) throw held.signal.reason;
-  return exitCode;
-}
-
-/** Gives the lock back. When that fails, its lease ends by itself, and nobody waits longer than that. */
-async function giveBack(context: Context, held: Held): Promise<void> {
-  if (held.signal.aborted) return;
-  try {
-    await held.giveBack();
-  } catch (error) {
-    context.out.note(
-      `kvctl: ${held.what} was not given back and ends with its lease: ${describeError(error).message}`,
-    );
-  }
-}
-
 async function untilClosed(lost: AbortSignal, stop: Stop): Promise<void> {
   const { stdin } = process;
   const ended = new Promise<void>((resolve) => {
@@ -209,33 +270,19 @@ async function untilClosed(lost: AbortSignal, stop: Stop): Promise<void> {
   stdin.unref?.();
 }
 
-async function showLeader(context: Context, name: string): Promise<ExitCode> {
+function tellLeaders(context: Context, name: string, observe: boolean): Promise<ExitCode | void> {
+  const tell = ({ value, token }: { readonly value: Uint8Array; readonly token: number }): Promise<void> =>
+    context.out.result({ election: name, ...bytesField('value', value), token }, printable(value));
+  if (observe)
+    return context.untilStopped(async (client, stop) => {
+      for await (const leader of client.election(name).observe({ signal: stop.signal }))
+        if (leader !== undefined) await tell(leader);
+      return stop.exitCode;
+    });
   return context.withClient(async (client) => {
     const leader = await client.election(name).leader();
-    if (leader === undefined) {
-      context.out.negative('KVD_NOT_FOUND', `nobody is elected in ${name}`);
-      return EXIT.negative;
-    }
-    await tellLeader(context, name, leader);
-    return EXIT.done;
+    return leader === undefined
+      ? context.out.negative('KVD_NOT_FOUND', `nobody is elected in ${name}`)
+      : tell(leader);
   });
-}
-
-async function observeLeaders(context: Context, name: string): Promise<ExitCode> {
-  return stoppable(context.stop, (stop) =>
-    context.withClient(async (client) => {
-      for await (const leader of client.election(name).observe({ signal: stop.signal })) {
-        if (leader !== undefined) await tellLeader(context, name, leader);
-      }
-      return stop.exitCode;
-    }),
-  );
-}
-
-async function tellLeader(
-  context: Context,
-  name: string,
-  { value, token }: { readonly value: Uint8Array; readonly token: number },
-): Promise<void> {
-  await context.out.result({ election: name, ...bytesField('value', value), token }, printable(value));
 }

@@ -1,97 +1,104 @@
-/**
- * `kvctl recover`: plans and makes a new cluster from data directories. Asks no replica. It loads the store
- * late, so that no other command waits for LevelDB.
- */
-import type * as Store from '@kvd/store';
-import type { Recovery, SeedMember } from '@kvd/store';
+/** `kvctl recover`: plans and makes a new cluster from data directories. Asks no replica. */
+import type { Recovery } from '@kvd/store';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { type Store, withStore } from '../backup/with-store.js';
+import { flag, many, maybe } from '../cli/option-kinds.js';
+import { NEW_CLUSTER } from '../cli/peers.js';
+import { type Args, command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
-import { CliError, EXIT, type ExitCode, refused } from '../errors.js';
-import { planJson } from '../recover/plan-json.js';
-import { missingText, planText } from '../recover/plan-text.js';
+import { EXIT, refused } from '../errors.js';
 
-export interface RecoverPlanArgs {
-  readonly directories: readonly string[];
-  readonly scratch?: string | undefined;
-}
+const survivors = {
+  directories: many('data directories of survivors, which must not run; they are only read'),
+  scratch: maybe('copy the directories to here; needs as much room [the temporary directory]'),
+};
 
-export interface RecoverApplyArgs extends RecoverPlanArgs {
-  readonly data: string;
-  readonly peers: readonly SeedMember[];
-  readonly revisionStep?: number | undefined;
-  readonly acceptLoss: boolean;
-}
+/** It draws tables, which other commands need not load. */
+const planTexts = () => import('../backup/recovery-plan.js');
 
-/** Exits with 0 when nothing acknowledged can be lost, else with 1. */
-export function recoverPlan(context: Context, args: RecoverPlanArgs): Promise<ExitCode> {
-  return withRecovery(context, args, async ({ plan }) => {
-    await context.out.result(planJson(plan), planText(plan));
-    return plan.nothingLost ? EXIT.done : EXIT.negative;
-  });
-}
+export const RECOVERY: Rows = {
+  'recover plan <directories..>': command({
+    about: 'show what is left and what may be lost',
+    uses: [],
+    has: survivors,
+    more: 'Exits with 1 when an acknowledged write may be lost.',
+    run: (context, args) =>
+      withRecovery(context, args, async ({ plan }) => {
+        const { planJson, planText } = await planTexts();
+        await context.out.result(planJson(plan), planText(plan));
+        return plan.nothingLost ? EXIT.done : EXIT.negative;
+      }),
+  }),
 
-/** @throws CliError refused when something acknowledged may be lost and --accept-loss is not given */
-export function recoverApply(context: Context, args: RecoverApplyArgs): Promise<ExitCode> {
-  return withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
-    const { plan } = recovery;
-    if (!plan.nothingLost && !args.acceptLoss)
-      throw refused(`${missingText(plan).join(' ')} Read the plan; --accept-loss goes on anyway.`);
-    const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
-    const made = await recovery.seed({ directory, members, revisionStep });
-    const { clusterId, directories, ...rest } = made;
-    const json = {
-      cluster: clusterId,
-      nothingLost: plan.nothingLost,
-      ...rest,
-      directories: directories.map(({ replicaId, incarnation, path }) => ({
-        replica: replicaId,
-        incarnation,
-        path,
-      })),
-    };
-    const lines = [
-      `new cluster ${clusterId}: ${rest.keys} keys, revision ${rest.revision}, contents ${rest.contentHash}`,
-      ...directories.map(({ replicaId, path }) => `  replica ${replicaId}: ${path}`),
-      ...missingText(plan),
-    ];
-    await context.out.result(json, lines.join('\n'));
-    return EXIT.done;
-  });
-}
+  'recover apply <directories..>': command({
+    about: 'make a new cluster as planned',
+    uses: [],
+    has: {
+      directories: survivors.directories,
+      ...NEW_CLUSTER,
+      'accept-loss': flag('go on even if acknowledged writes may be lost'),
+      scratch: survivors.scratch,
+    },
+    run: (context, args) =>
+      withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
+        const { nothingLost } = recovery.plan;
+        const missing = (await planTexts()).missingText(recovery.plan);
+        if (!nothingLost && !args.acceptLoss)
+          throw refused(`${missing.join(' ')} Read the plan; --accept-loss goes on anyway.`);
+        const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
+        const {
+          clusterId,
+          directories: made,
+          ...rest
+        } = await recovery.seed({ directory, members, revisionStep });
+        const directories = made.map(({ replicaId, incarnation, path }) => ({
+          replica: replicaId,
+          incarnation,
+          path,
+        }));
+        const lines = [
+          `new cluster ${clusterId}: ${rest.keys} keys, revision ${rest.revision}, contents ${rest.contentHash}`,
+          ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
+          ...missing,
+        ];
+        await context.out.result({ cluster: clusterId, nothingLost, ...rest, directories }, lines.join('\n'));
+      }),
+  }),
+};
 
 /** Runs `work` on private copies of the directories. They are removed at the end, also after a signal. */
-async function withRecovery(
+function withRecovery<T>(
   { out }: Context,
-  { directories, scratch }: RecoverPlanArgs,
-  work: (recovery: Recovery, store: typeof Store) => Promise<ExitCode>,
-): Promise<ExitCode> {
-  const store = await import('@kvd/store');
-  const place = makeScratch(scratch ?? tmpdir());
-  const end = (signal: NodeJS.Signals): void => {
-    rmSync(place, { recursive: true, force: true });
-    process.kill(process.pid, signal);
-  };
-  process.once('SIGINT', end).once('SIGTERM', end);
-  try {
-    const onWait: Store.OnWait = (reason) => {
-      if (reason !== null) out.note(`waits for the disk: ${reason}`);
+  { directories, scratch }: Args<typeof survivors>,
+  work: (recovery: Recovery, store: Store) => Promise<T>,
+): Promise<T> {
+  return withStore(async (store) => {
+    const place = makeScratch(scratch ?? tmpdir());
+    const remove = (): void => rmSync(place, { recursive: true, force: true });
+    const end = (signal: NodeJS.Signals): void => {
+      remove();
+      process.kill(process.pid, signal);
     };
-    const recovery = await store.openRecovery(directories, { scratch: place, onWait });
+    process.once('SIGINT', end).once('SIGTERM', end);
     try {
-      return await work(recovery, store);
+      const recovery = await store.openRecovery(directories, {
+        scratch: place,
+        onWait: (reason) => {
+          if (reason !== null) out.note(`waits for the disk: ${reason}`);
+        },
+      });
+      try {
+        return await work(recovery, store);
+      } finally {
+        await recovery.close();
+      }
     } finally {
-      await recovery.close();
+      process.off('SIGINT', end).off('SIGTERM', end);
+      remove();
     }
-  } catch (error) {
-    if (!(error instanceof store.RecoverError || error instanceof store.BackupError)) throw error;
-    const code = `KVCTL_RECOVER_${error.kind.toUpperCase().replace('-', '_')}`;
-    throw new CliError(EXIT.refused, code, error.message);
-  } finally {
-    process.removeListener('SIGINT', end).removeListener('SIGTERM', end);
-    rmSync(place, { recursive: true, force: true });
-  }
+  }, 'RECOVER');
 }
 
 function makeScratch(parent: string): string {

@@ -1,127 +1,193 @@
 /** `kvctl restore-keys` restores keys from the history, a backup or an archive. */
-import { restoreWith } from '@kvd/client';
+import { type KvdClient, restoreWith } from '@kvd/client';
 import {
+  type Entry,
   type KeyToRestore,
   prefixEnd,
   rangeOfKey,
-  type RestoreCounts,
   restoreChangeJson,
   restoreCountsJson,
+  type ScanPage,
 } from '@kvd/protocol';
-import type { Context } from '../context.js';
-import { EXIT, type ExitCode, usage } from '../errors.js';
-import { type Encoding, parseBytes, parseKey, printableAs } from '../io/bytes.js';
-import { openSource, type Source } from '../archive/restore-source.js';
-import { momentText, revisionOf } from '../past.js';
-import { askReplicas, textOf } from '../replicas.js';
+import type { KvState } from '@kvd/store';
+import { withStore } from '../backup/with-store.js';
+import { CHANGES_KEYS } from '../cli/define/globals.js';
+import { at, flag, maybe, number, scratch } from '../cli/option-kinds.js';
+import { command, type Rows } from '../cli/table.js';
+import { type Context, defined } from '../context.js';
+import { refused, usage } from '../errors.js';
+import { momentText, timeOf } from '../io/entries.js';
+import { openInput } from '../io/input.js';
+import { textOf } from '../replicas.js';
 
-export interface RestoreKeysArgs {
-  readonly prefix?: string | undefined;
-  readonly key?: string | undefined;
-  readonly revision?: number | undefined;
-  readonly archive?: string | undefined;
-  readonly backup?: string | undefined;
-  readonly at?: number | undefined;
-  readonly scratch?: string | undefined;
-  readonly ifUnchangedSince?: number | undefined;
-  readonly inParts: boolean;
-  readonly dryRun: boolean;
+export const RESTORE: Rows = {
+  'restore-keys [prefix]': command({
+    about: 'put keys back as they were',
+    uses: CHANGES_KEYS,
+    has: {
+      prefix: maybe('restore the keys with this prefix'),
+      key: maybe('restore this key alone'),
+      revision: number('as they were at this revision; kvctl log shows revisions'),
+      at: at('as they were at this time, such as 2026-01-31T12:00:00Z; without the Z it is local'),
+      archive: maybe('from this archive, with --revision or --at'),
+      backup: maybe('from this backup'),
+      scratch,
+      'dry-run': flag('only show what would change'),
+      'if-unchanged-since': number('leave keys alone that changed after this revision [now]'),
+      'in-parts': flag('use several transactions if one is not enough'),
+    },
+    more: 'It is one transaction. Exits with 1 when somebody changes one of the keys meanwhile.',
+    run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
+      const { out } = context;
+      if ((key === undefined) === (prefix === undefined))
+        throw usage('restore-keys needs either PREFIX or --key K');
+      // In a script an empty prefix is a variable that was not set.
+      if (prefix === '') throw usage('the prefix needs at least one byte');
+      const from = key === undefined ? context.bytes(prefix) : context.key(key);
+      const range = key === undefined ? { prefix: from } : { key: from };
+      const source = await openSource(
+        args,
+        key === undefined ? { from, to: prefixEnd(from) } : rangeOfKey(from),
+      );
+      try {
+        if (source !== null && args.at !== undefined)
+          out.note(`as of ${momentText(source.revision, source.changedMs, args.at)}`);
+        await context.withClient(async (client) => {
+          const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
+          const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
+          let restored = 0;
+          const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
+            if (dryRun)
+              for (const each of keys) await out.result(restoreChangeJson(each), changeText(context, each));
+            else if (restored > 0) out.note(`${restored + keys.length} keys so far`);
+            restored += keys.length;
+          };
+          const options = {
+            ...range,
+            revision,
+            inParts,
+            dryRun,
+            ...context.note,
+            ...defined({ ifUnchangedSince, signal: context.stop }),
+          };
+          const done = await restoreWith(client, options, { past: source?.entries, isForeign, onPart });
+          const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = done;
+          const counts = restoreCountsJson({ put, deleted, same, withoutLease });
+          const lost = withoutLease === 0 ? '' : ` (${withoutLease} without the lease that they had)`;
+          const size = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
+          if (dryRun)
+            await out.result(
+              { ...counts, transactions, ifUnchangedSince: since },
+              `${put} to put back${lost}, ${deleted} to delete, ${same} as they were${size}; --if-unchanged-since ${since} does just this`,
+            );
+          else
+            await out.result(
+              { revision: done.revision, ...counts, ...(inParts && { transactions }) },
+              `${put} put back${lost}, ${deleted} deleted, ${same} as they were, revision ${done.revision}`,
+            );
+        });
+      } finally {
+        await source?.close();
+      }
+    },
+  }),
+};
+
+async function clusterIdOf(context: Context): Promise<string | undefined> {
+  return (await context.replicas()).map((report) => textOf(report, 'clusterId')).find(Boolean);
 }
 
-type Keys = { readonly key: Uint8Array } | { readonly prefix: Uint8Array };
+function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
+  if (past === null) return `delete ${context.shown(key)}`;
+  const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which is gone)`;
+  return `put    ${context.shown(key)}\t${context.shown(past.value)}${lost}`;
+}
 
-export async function restoreKeys(context: Context, args: RestoreKeysArgs): Promise<ExitCode> {
-  const range = rangeOf(context, args);
-  const source = await openSource(
-    args,
-    'key' in range ? rangeOfKey(range.key) : { from: range.prefix, to: prefixEnd(range.prefix) },
-  );
-  if (source === null) return restoreFrom(context, args, range, null);
-  try {
-    return await restoreFrom(context, args, range, source);
-  } finally {
-    await source.close();
+/** All keys k with from <= k < to. An empty `to` means no upper bound. */
+type KeysWanted = ReturnType<typeof rangeOfKey>;
+
+type SourceArgs = PastArgs & Readonly<Record<'archive' | 'backup' | 'scratch', string | undefined>>;
+
+/** The keys of a backup or an archive. */
+interface Source {
+  readonly clusterId: string;
+  readonly revision: number;
+  /** When the revision was made, if that was looked up. */
+  readonly changedMs?: number | null;
+  /** In the order of their keys. */
+  readonly entries: AsyncIterable<Entry>;
+  close(): Promise<unknown>;
+}
+
+const PAGE_TIMEOUT_MS = 60_000;
+
+/** Null: the keys come from the history of the cluster. @throws CliError usage, refused */
+async function openSource(
+  { archive, backup, at: atMs, revision, scratch }: SourceArgs,
+  keys: KeysWanted,
+): Promise<Source | null> {
+  const hasMoment = (revision ?? atMs) !== undefined;
+  if (archive !== undefined && backup !== undefined) throw usage('--archive and --backup exclude each other');
+  if (backup !== undefined) {
+    if (hasMoment) throw usage('a backup has one moment only: --revision and --at do not go with --backup');
+    if (backup === '-') throw usage('--backup needs a file, because it is read twice');
+    return withStore(async ({ checkBackup, entriesOfBackup }) => {
+      const { clusterId, head } = (await checkBackup(await openInput(backup))).header;
+      const entries = entriesOfBackup(await openInput(backup), keys);
+      return { clusterId, revision: head.revision, entries, close: () => entries.return() };
+    });
   }
-}
-
-/** @param source null: the history of the cluster */
-async function restoreFrom(
-  context: Context,
-  args: RestoreKeysArgs,
-  range: Keys,
-  source: Source | null,
-): Promise<ExitCode> {
-  const { inParts, dryRun, ifUnchangedSince } = args;
-  const { out, encoding } = context;
-  if (source === null && args.revision === undefined && args.at === undefined)
-    throw usage('restore-keys needs --revision N or --at TIME: the keys become what they were then');
-  if (source !== null && args.at !== undefined)
-    context.out.note(`as of ${momentText(source.revision, source.changedMs, args.at)}`);
-  return context.withClient(async (client) => {
-    const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
-    const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
-    let restored = 0;
-    const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
-      if (dryRun)
-        for (const each of keys) await out.result(restoreChangeJson(each), changeText(each, encoding));
-      else if (restored > 0) out.note(`${restored + keys.length} keys so far`);
-      restored += keys.length;
+  if (!hasMoment) {
+    const needs =
+      archive === undefined
+        ? 'restore-keys needs --revision N or --at TIME'
+        : '--archive needs --at TIME or --revision N';
+    throw usage(`${needs}: the keys become what they were then`);
+  }
+  if (archive === undefined) return null;
+  return withStore(async ({ bringBack }) => {
+    const found = await bringBack(archive, { revision, atMs }, { scratch });
+    const { state, clusterId, changedMs } = found;
+    return {
+      clusterId,
+      revision: state.revision,
+      changedMs,
+      entries: entriesOf(state, keys),
+      close: () => found.close(),
     };
-    const options = {
-      ...range,
-      revision,
-      inParts,
-      dryRun,
-      ...context.note,
-      ...(ifUnchangedSince !== undefined && { ifUnchangedSince }),
-    };
-    const done = await restoreWith(
-      client,
-      { ...options, ...context.stopping },
-      { past: source?.entries, isForeign, onPart },
-    );
-    const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = done;
-    const counts = restoreCountsJson({ put, deleted, same, withoutLease });
-    if (dryRun) {
-      const size = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
-      await out.result(
-        { ...counts, transactions, ifUnchangedSince: since },
-        `${countsText(done, 'to put back', 'to delete')}${size}; --if-unchanged-since ${since} does just this`,
-      );
-    } else
-      await out.result(
-        { revision: done.revision, ...counts, ...(inParts && { transactions }) },
-        `${countsText(done, 'put back', 'deleted')}, revision ${done.revision}`,
-      );
-    return EXIT.done;
   });
 }
 
-async function clusterIdOf({ endpoints, timeoutMs, stragglersMs, tls }: Context): Promise<string> {
-  const reports = await askReplicas(endpoints, timeoutMs, stragglersMs, tls);
-  return reports.map((report) => textOf(report, 'clusterId')).find((id) => id !== '') ?? '';
+async function* entriesOf(state: KvState, { from, to }: KeysWanted): AsyncGenerator<Entry, void, void> {
+  const all = { limit: 0, keysOnly: false, countOnly: false, revision: 0, reverse: false } as const;
+  const request = { type: 'scan', timeoutMs: PAGE_TIMEOUT_MS, consistency: 'stale', to, ...all } as const;
+  for (let next: Uint8Array | null = from; next !== null; ) {
+    const start: Uint8Array = next;
+    const page = await new Promise<ScanPage>((resolve, reject) => {
+      state.scan({ ...request, from: start }, (error, found) =>
+        error === null ? resolve(found) : reject(error),
+      );
+    });
+    yield* page.entries;
+    next = page.next;
+  }
 }
 
-function rangeOf({ encoding }: Context, { prefix, key }: RestoreKeysArgs): Keys {
-  if ((key === undefined) === (prefix === undefined))
-    throw usage('restore-keys needs either PREFIX or --key K');
-  // In a script an empty prefix is a variable that was not set.
-  if (prefix === '') throw usage('the prefix needs at least one byte');
-  if (key === undefined) return { prefix: parseBytes(prefix ?? '', encoding) };
-  return { key: parseKey(key, encoding) };
+/** Commands that look at the past are told a revision or a time. */
+interface PastArgs {
+  readonly revision?: number | undefined;
+  readonly at?: number | undefined;
 }
 
-function changeText({ key, past, lostLease }: KeyToRestore, typedAs: Encoding): string {
-  if (past === null) return `delete ${printableAs(typedAs, key)}`;
-  const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which is gone)`;
-  return `put    ${printableAs(typedAs, key)}\t${printableAs(typedAs, past.value)}${lost}`;
-}
-
-function countsText(
-  { put, deleted, same, withoutLease }: RestoreCounts,
-  puts: string,
-  deletions: string,
-): string {
-  const lost = withoutLease === 0 ? '' : ` (${withoutLease} without the lease that they had)`;
-  return `${put} ${puts}${lost}, ${deleted} ${deletions}, ${same} as they were`;
+/** The revision to read, and on stderr when it was made. Undefined: the present. */
+export async function revisionOf(
+  { out }: Context,
+  client: KvdClient,
+  { revision, at: atMs }: PastArgs,
+): Promise<number | undefined> {
+  if (atMs === undefined) return revision;
+  const found = await client.revisionAt(atMs);
+  if (found.revision === 0) throw refused(`nothing had been stored yet at ${timeOf(atMs)}`);
+  out.note(`as of ${momentText(found.revision, found.madeMs, atMs)}`);
+  return found.revision;
 }

@@ -1,33 +1,59 @@
-/**
- * `kvctl run`: runs a script, once or repeatedly, in one worker or several. Reports every operation and a
- * summary.
- */
-import type { Bytes, KvdClient } from '@kvd/client';
+/** `kvctl run` runs a script, once or repeatedly, in one worker or several. `kvctl shell` runs lines as they are typed. */
+import type { KvdClient } from '@kvd/client';
+import type { JsonFields } from '@kvd/protocol';
+import { CHANGES, READS_KEYS } from '../cli/define/globals.js';
+import { flag, numberOr, text } from '../cli/option-kinds.js';
+import { type Args, command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, exitCodeOf } from '../errors.js';
-import { type Encoding, printable } from '../io/bytes.js';
+import { type Encoding, plural } from '../io/bytes.js';
 import { nameOf, readText } from '../io/input.js';
-import { plural } from '../io/plural.js';
-import { Executor, typedField } from '../script/executor.js';
-import type { ScriptOperation } from '../script/operations.js';
-import { parseScript, ScriptError, type ScriptLine } from '../script/script.js';
+import {
+  Executor,
+  headOf,
+  OperationError,
+  operationText,
+  parseLine,
+  type ScriptOperation,
+  since,
+} from '../script/operations.js';
+import { WordsError } from '../script/words.js';
 import { exitCodeOfSignal } from '../stop.js';
 
 const SCRIPT_BYTES_MAX = 64 * 1024 * 1024;
 
-export interface RunArgs {
-  readonly file: string;
-  /** How often each worker runs the whole script. */
-  readonly repeat: number;
-  /** The number of workers that run at the same time. */
-  readonly concurrency: number;
-  readonly keepGoing: boolean;
-}
+const TIMES_MAX = 1_000_000;
 
-export async function run(context: Context, args: RunArgs): Promise<ExitCode> {
-  const script = await load(args.file, context.encoding);
-  return context.withClient((client) => new ScriptRun(context, client, args, script).run());
-}
+const has = {
+  file: text('the script; - reads it from stdin'),
+  repeat: numberOr('run it this many times in each worker [1]', 1, 1, TIMES_MAX),
+  concurrency: numberOr('run it in this many workers at the same time [1]', 1, 1, TIMES_MAX),
+  'keep-going': flag('go on after a failure'),
+};
+
+export const SCRIPTS: Rows = {
+  'run <file>': command({
+    about: 'run a script of operations',
+    uses: [...READS_KEYS, ...CHANGES],
+    has,
+    more: 'HELP in kvctl shell lists the operations.',
+    run: async (context, args) => {
+      const script = await load(args.file, context.encoding);
+      return context.withClient((client) => {
+        // If nobody reads stdout any more, kvctl ends with this code (output.ts), because the script is unfinished.
+        process.exitCode = EXIT.unknown;
+        return runScript(context, client, script, args).finally(() => (process.exitCode = undefined));
+      });
+    },
+  }),
+
+  shell: command({
+    about: 'type commands one by one',
+    uses: [...READS_KEYS, ...CHANGES],
+    more: 'Without a terminal it reads commands from stdin. HELP lists them.',
+    run: async (context, _, { runCli }) => (await import('./shell.js')).shell(context, runCli),
+  }),
+};
 
 async function load(file: string, encoding: Encoding): Promise<ScriptLine[]> {
   const text = await readText(file, SCRIPT_BYTES_MAX);
@@ -40,135 +66,112 @@ async function load(file: string, encoding: Encoding): Promise<ScriptLine[]> {
   }
 }
 
-class ScriptRun {
-  private readonly stop = new AbortController();
-  private exitCode: ExitCode = EXIT.done;
-  private operations = 0;
-  private failed = 0;
-  private expectations = 0;
+/** Reports every operation, and a summary. Returns the exit code of the first failure. */
+async function runScript(
+  context: Context,
+  client: KvdClient,
+  script: readonly ScriptLine[],
+  { repeat, concurrency, keepGoing }: Args<typeof has>,
+): Promise<ExitCode> {
+  const { out, stop } = context;
+  const failure = new AbortController();
+  const signal = stop ? AbortSignal.any([stop, failure.signal]) : failure.signal;
+  let [operations, failed, expectations] = [0, 0, 0];
+  let exitCode: ExitCode = EXIT.done;
 
-  constructor(
-    private readonly context: Context,
-    private readonly client: KvdClient,
-    private readonly args: RunArgs,
-    private readonly script: readonly ScriptLine[],
-  ) {}
+  function fail(code: ExitCode): void {
+    failed++;
+    exitCode ||= code;
+    if (!keepGoing) failure.abort();
+  }
 
-  async run(): Promise<ExitCode> {
-    // If nobody reads stdout any more, kvctl ends with this code (output.ts), because the script is
-    // unfinished.
-    process.exitCode = EXIT.unknown;
+  async function step(executor: Executor, { line, operation }: ScriptLine, where: JsonFields): Promise<void> {
+    const startMs = performance.now();
+    const tell = (json: JsonFields, result: string): Promise<void> =>
+      out.result(
+        { line, ...where, ...json, ms: since(startMs) },
+        `${line}: ${operationText(operation)}${result && ` -> ${result}`}`,
+      );
+    if (operation.op === 'EXPECT') expectations++;
+    else operations++;
     try {
-      return await this.runAll();
-    } finally {
-      process.exitCode = undefined;
+      const done = await executor.execute(operation, signal);
+      await tell(done.json, done.text);
+      if (done.mismatch !== '') fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${done.mismatch}`));
+    } catch (error) {
+      // Another worker failed, ended this one, and reports its failure itself.
+      if (signal.aborted) return;
+      const { code } = describeError(error);
+      await tell({ ...headOf(operation), error: code }, code);
+      out.error(error, `line ${line}: `);
+      fail(exitCodeOf(error));
     }
   }
 
-  private async runAll(): Promise<ExitCode> {
-    const startMs = performance.now();
-    this.context.stop?.addEventListener('abort', () => this.stop.abort());
-    if (this.context.stop?.aborted) this.stop.abort();
-    await Promise.all(Array.from({ length: this.args.concurrency }, (_, index) => this.work(index + 1)));
-    const ms = round(performance.now() - startMs);
-    const { operations, failed, expectations } = this;
-    const perSecond = ms > 0 ? Math.round((operations / ms) * 1000) : 0;
-    const text = `${plural(operations, 'operation')}, ${failed} failed, ${plural(expectations, 'expectation')}, ${ms} ms`;
-    await this.context.out.result({ summary: { operations, failed, expectations, ms, perSecond } }, text);
-    if (this.context.stop?.aborted !== true) return this.exitCode;
-    this.context.out.note('kvctl: interrupted');
-    return exitCodeOfSignal('SIGINT');
-  }
-
-  private async work(worker: number): Promise<void> {
-    const { timeoutMs, note } = this.context;
-    const executor = new Executor(this.client, { signal: this.stop.signal, timeoutMs, note });
-    if (this.script.some(({ operation }) => operation.op === 'WATCH')) await executor.begin();
-    for (let round = 1; round <= this.args.repeat; round++) {
-      for (const line of this.script) {
-        if (this.stop.signal.aborted) return;
-        await this.step(executor, line, worker, round);
+  async function work(worker: number): Promise<void> {
+    const executor = new Executor(client, context);
+    if (script.some(({ operation }) => operation.op === 'WATCH')) await executor.begin(signal);
+    for (let round = 1; round <= repeat; round++) {
+      for (const line of script) {
+        if (signal.aborted) return;
+        await step(executor, line, concurrency > 1 || repeat > 1 ? { worker, round } : {});
       }
     }
   }
 
-  private async step(executor: Executor, line: ScriptLine, worker: number, round: number): Promise<void> {
-    const startMs = performance.now();
-    const many = this.args.concurrency > 1 || this.args.repeat > 1;
-    const where = { line: line.line, ...(many ? { worker, round } : {}) };
-    if (line.operation.op === 'EXPECT') this.expectations++;
-    else this.operations++;
-    try {
-      const { json, text, mismatch } = await executor.execute(line.operation);
-      await this.tell({ ...where, ...json, ms: since(startMs) }, line, text);
-      if (mismatch === '') return;
-      this.context.out.negative('KVD_CONDITION_FALSE', `line ${line.line}: ${mismatch}`);
-      this.fail(EXIT.negative);
-    } catch (error) {
-      // Another worker failed, ended this one, and reports its failure itself.
-      if (this.stop.signal.aborted) return;
-      const { code } = describeError(error);
-      const json = { ...where, ...request(line.operation), error: code, ms: since(startMs) };
-      await this.tell(json, line, code);
-      this.context.out.error(error, `line ${line.line}: `);
-      this.fail(exitCodeOf(error));
+  const startMs = performance.now();
+  await Promise.all(Array.from({ length: concurrency }, (_, index) => work(index + 1)));
+  const ms = since(startMs);
+  const perSecond = ms > 0 ? Math.round((operations / ms) * 1000) : 0;
+  await out.result(
+    { summary: { operations, failed, expectations, ms, perSecond } },
+    `${plural(operations, 'operation')}, ${failed} failed, ${plural(expectations, 'expectation')}, ${ms} ms`,
+  );
+  if (!stop?.aborted) return exitCode;
+  out.note('kvctl: interrupted');
+  return exitCodeOfSignal('SIGINT');
+}
+
+interface ScriptLine {
+  /** Counted from 1. */
+  readonly line: number;
+  readonly operation: ScriptOperation;
+}
+
+/** A line that is no operation. `message` begins with its number. */
+export class ScriptError extends Error {
+  constructor(
+    readonly line: number,
+    message: string,
+  ) {
+    super(`line ${line}: ${message}`);
+    this.name = 'ScriptError';
+  }
+}
+
+/** A script is checked as a whole before any of it runs. @throws ScriptError for the first line that is no operation */
+export function parseScript(text: string, encoding: Encoding = 'text'): ScriptLine[] {
+  const operations: ScriptLine[] = [];
+  const lines = text.split('\n');
+  for (let index = 0; index < lines.length; ) {
+    const line = index + 1;
+    let part = lines[index++] ?? '';
+    for (;;) {
+      try {
+        const operation = parseLine(part, encoding);
+        if (operation !== null) operations.push({ line, operation });
+        break;
+      } catch (error) {
+        if (!(error instanceof OperationError || error instanceof WordsError)) throw error;
+        // A later line may close the quote.
+        const quote = error instanceof WordsError ? error.openQuote : undefined;
+        let end = index;
+        while (quote !== undefined && lines[end]?.includes(quote) === false) end++;
+        if (quote === undefined || end === lines.length) throw new ScriptError(line, error.message);
+        part = [part, ...lines.slice(index, end + 1)].join('\n');
+        index = end + 1;
+      }
     }
   }
-
-  private async tell(json: Record<string, unknown>, line: ScriptLine, text: string): Promise<void> {
-    await this.context.out.result(
-      json,
-      `${line.line}: ${describe(line.operation)}${text === '' ? '' : ` -> ${text}`}`,
-    );
-  }
-
-  private fail(exitCode: ExitCode): void {
-    this.failed++;
-    if (this.exitCode === EXIT.done) this.exitCode = exitCode;
-    if (!this.args.keepGoing) this.stop.abort();
-  }
-}
-
-/** The JSON fields of an operation that failed and has no result. */
-function request(operation: ScriptOperation): Record<string, unknown> {
-  if ('key' in operation) return { op: operation.op, ...typedField('key', operation.key) };
-  if ('prefix' in operation) return { op: operation.op, ...typedField('prefix', operation.prefix) };
-  return { op: operation.op };
-}
-
-function describe(operation: ScriptOperation): string {
-  switch (operation.op) {
-    case 'PUT':
-      return `PUT ${typedText(operation.key)} ${typedText(operation.value)}`;
-    case 'SCAN':
-      return `SCAN ${typedText(operation.prefix)}`.trimEnd();
-    case 'CAS':
-      return `CAS ${typedText(operation.key)} ${typedText(operation.old)} ${typedText(operation.value)}`;
-    case 'ADD':
-      return `ADD ${typedText(operation.key)} ${operation.delta}`;
-    case 'TXN':
-      return 'TXN';
-    case 'WATCH':
-      return `WATCH ${typedText(operation.prefix)} ${operation.count}`;
-    case 'SLEEP':
-      return `SLEEP ${operation.ms}`;
-    case 'EXPECT':
-      return `EXPECT ${typedText(operation.value)}`;
-    case 'GET':
-    case 'DELETE':
-      return `${operation.op} ${typedText(operation.key)}`;
-  }
-}
-
-/** Formats a word on one line, decoded when it was typed as hex or base64. */
-function typedText(typed: Bytes | null): string {
-  return typed === null ? 'NONE' : printable(Buffer.from(typed));
-}
-
-function since(startMs: number): number {
-  return round(performance.now() - startMs);
-}
-
-function round(ms: number): number {
-  return Math.round(ms * 10) / 10;
+  return operations;
 }

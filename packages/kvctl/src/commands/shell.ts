@@ -7,31 +7,31 @@ import { type KvdClient, KvdError } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { createInterface, type Interface } from 'node:readline';
-import { typedAmong } from '../cli/global-options.js';
+import { createInterface } from 'node:readline';
+import { completeLine, NOT_HERE, OPERATION_NAMES } from '../cli/completion.js';
+import { GLOBALS, VALUED } from '../cli/define/globals.js';
 import type { RunCommand } from '../cli/table.js';
+import { typedAmong } from '../cli/usage-errors.js';
 import { Context, type GlobalArgs } from '../context.js';
-import { makeDirectory } from '../directory.js';
 import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';
-import { parseBytes } from '../io/bytes.js';
+import { makeDirectory } from '../io/files.js';
 import { openText, readLines } from '../io/input.js';
 import { historyFile } from '../paths.js';
-import { Executor } from '../script/executor.js';
-import { OPERATIONS, OperationError, parseLine } from '../script/operations.js';
+import { Executor, OperationError, OPERATIONS, parseLine, since } from '../script/operations.js';
 import { splitWords, WordsError } from '../script/words.js';
-import { complete, NOT_HERE, OPERATION_NAMES } from './shell-completion.js';
 import { status } from './status.js';
 
 const HISTORY_LINES_MAX = 1_000;
 /** Fits a transaction with every byte escaped as \u00XX. */
 const LINE_BYTES_MAX = 16 * 1024 * 1024;
-const OWN_COMMANDS = [
-  { usage: 'COUNT [prefix]', about: 'count the keys that begin with prefix' },
-  { usage: 'STATUS', about: 'show the replicas' },
-  { usage: 'HELP', about: 'show this help' },
-  { usage: 'lease, log, …', about: 'run any other command of kvctl, as kvctl --help lists them' },
-  { usage: 'EXIT', about: 'leave (also QUIT, Ctrl-D)' },
-];
+const HELP = {
+  ...Object.fromEntries([...OPERATIONS].map(([name, { words, about }]) => [`${name} ${words}`, about])),
+  'COUNT [prefix]': 'count the keys that begin with prefix',
+  STATUS: 'show the replicas',
+  HELP: 'show this help',
+  'lease, log, …': 'run any other command of kvctl, as kvctl --help lists them',
+  EXIT: 'leave (also QUIT, Ctrl-D)',
+};
 
 export async function shell(context: Context, runCommand: RunCommand): Promise<ExitCode> {
   return context.withClient((client) => new Shell(context, client, runCommand).run());
@@ -40,7 +40,7 @@ export async function shell(context: Context, runCommand: RunCommand): Promise<E
 class Shell {
   private readonly terminal = process.stdin.isTTY === true;
   private readonly executor: Executor;
-  private isBegun = false;
+
   /** Aborts the line that runs. Null while the terminal waits for one. */
   private running: AbortController | null = null;
   private exitCode: ExitCode = EXIT.done;
@@ -50,8 +50,7 @@ class Shell {
     private readonly client: KvdClient,
     private readonly runCommand: RunCommand,
   ) {
-    const { timeoutMs, note } = context;
-    this.executor = new Executor(client, { timeoutMs, note });
+    this.executor = new Executor(client, context);
   }
 
   async run(): Promise<ExitCode> {
@@ -59,11 +58,8 @@ class Shell {
       await this.runOnTerminal();
       return EXIT.done;
     }
-    for await (const { line, bytes } of readLines(openText('-'), LINE_BYTES_MAX)) {
-      const text = bytes.toString('utf8');
-      // Some editors begin a file with a byte order mark.
-      const typed = line === 1 ? text.replace(/^\uFEFF/, '') : text;
-      if (await this.execute(typed, new AbortController())) break;
+    for await (const { bytes } of readLines(openText('-'), LINE_BYTES_MAX)) {
+      if (await this.execute(bytes.toString(), new AbortController())) break;
     }
     // Input after EXIT is ignored, and must not keep the process alive.
     process.stdin.destroy();
@@ -80,7 +76,7 @@ class Shell {
       history: readHistory(),
       removeHistoryDuplicates: true,
       completer: (line: string, done: (error: null, result: [string[], string]) => void) => {
-        complete(this.client, line, this.context.encoding).then(
+        completeLine(this.client, line, this.context.encoding).then(
           (result) => done(null, result),
           () => done(null, [[], line]),
         );
@@ -92,8 +88,10 @@ class Shell {
     lines.on('line', () => (this.running ??= new AbortController()));
     // Without a listener Ctrl-C would end the shell.
     lines.on('SIGINT', () => {
-      if (this.running === null) this.clearLine(lines);
-      else this.running.abort();
+      if (this.running !== null) return this.running.abort();
+      // Clears the line.
+      for (const name of ['e', 'u']) lines.write(null, { ctrl: true, name });
+      lines.prompt();
     });
     // Since Node.js 24 prompt() throws after Ctrl-D, which may be typed while a line runs.
     let isClosed = false;
@@ -110,12 +108,6 @@ class Shell {
     } finally {
       lines.close();
     }
-  }
-
-  private clearLine(lines: Interface): void {
-    lines.write(null, { ctrl: true, name: 'e' });
-    lines.write(null, { ctrl: true, name: 'u' });
-    lines.prompt();
   }
 
   /** Runs a line until `running` is aborted. Returns true when the shell is to end. */
@@ -155,8 +147,9 @@ class Shell {
         return false;
       }
       const bad = error instanceof OperationError || error instanceof WordsError;
-      this.note(exitCodeOf(bad ? usage('') : error));
-      this.context.out.error(bad ? usage(`${error.message} (HELP lists the commands)`) : error);
+      const told = bad ? usage(`${error.message} (HELP lists the commands)`) : error;
+      this.note(exitCodeOf(told));
+      this.context.out.error(told);
     }
     return false;
   }
@@ -165,11 +158,9 @@ class Shell {
     const operation = parseLine(line, this.context.encoding);
     if (operation === null) return;
     const startMs = performance.now();
-    if (!this.isBegun) await this.executor.begin(signal);
-    this.isBegun = true;
+    await this.executor.begin(signal);
     const { json, text, mismatch } = await this.executor.execute(operation, signal);
-    const ms = Math.round((performance.now() - startMs) * 10) / 10;
-    await this.context.out.result({ ...json, ms }, text === '' ? undefined : text);
+    await this.context.out.result({ ...json, ms: since(startMs) }, text || undefined);
     if (mismatch !== '') this.note(EXIT.negative);
   }
 
@@ -197,20 +188,20 @@ class Shell {
   }
 
   private async count(prefix: string, signal: AbortSignal): Promise<void> {
-    const bytes = parseBytes(prefix, this.context.encoding);
+    const bytes = this.context.bytes(prefix);
     const count = await this.client.count({ prefix: bytes, signal });
     await this.context.out.result({ op: 'COUNT', ...bytesField('prefix', bytes), count }, String(count));
   }
 
   private async help(): Promise<void> {
-    const rows = [...OPERATIONS, ...OWN_COMMANDS].map((row) => `  ${row.usage.padEnd(18)}${row.about}`);
+    const rows = Object.entries(HELP).map(([words, about]) => `  ${words.padEnd(18)}${about}`);
     await this.context.out.write(
       `${rows.join('\n')}\nWords are split as in a shell, with quotes. TAB completes.\n`,
     );
   }
 
   private note(exitCode: ExitCode): void {
-    if (this.exitCode === EXIT.done) this.exitCode = exitCode;
+    this.exitCode ||= exitCode;
   }
 }
 
@@ -231,14 +222,11 @@ function isOperation(line: string): boolean {
  * the shell are left out.
  */
 function globalWords(args: GlobalArgs, typed: readonly string[]): string[] {
-  const { endpoints, output, timeout, consistency, principal, reason, hex, base64 } = args;
-  const tls = { 'tls-ca': args.tlsCa, 'tls-cert': args.tlsCert, 'tls-key': args.tlsKey };
-  const given = { endpoints, ...tls, output, timeout, consistency, principal, reason };
-  const words = Object.entries(given).flatMap(([name, value]) =>
-    value === undefined ? [] : [`--${name}=${value}`],
-  );
-  if (typed.includes('hex') || typed.includes('base64')) return words;
-  return [...words, ...(hex ? ['--hex'] : []), ...(base64 ? ['--base64'] : [])];
+  const hasOwnKeys = typed.includes('hex') || typed.includes('base64');
+  return [...(hasOwnKeys ? VALUED : GLOBALS), 'output'].flatMap((name) => {
+    const value = Reflect.get(args, name) as string | number | boolean | undefined;
+    return value === undefined ? [] : `--${name}=${value}`;
+  });
 }
 
 /** Reads the history, newest first, as readline wants it. It is empty when it cannot be read. */

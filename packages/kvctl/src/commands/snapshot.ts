@@ -1,154 +1,158 @@
-/**
- * `kvctl snapshot`: takes a backup of a running cluster, checks backups, and makes new clusters of them.
- * @kvd/store knows what is in a backup. It is loaded late, because it brings LevelDB along.
- */
+/** `kvctl snapshot`: takes a backup of a running cluster, checks backups, and makes new clusters of them. */
 import { KvdError } from '@kvd/client';
-import type * as StoreModule from '@kvd/store';
-import type { BackupProgress, CheckedBackup, SeedMember } from '@kvd/store';
+import type { CheckedBackup } from '@kvd/store';
 import { randomBytes } from 'node:crypto';
-import { backupJson, clusterJson, tableOf } from '../backup/backup-report.js';
-import { type BackupSink, openSink } from '../backup/backup-sink.js';
 import { fetchBytes } from '../backup/fetch-bytes.js';
+import { type Store, tellRestored, withStore } from '../backup/with-store.js';
+import { READS } from '../cli/define/globals.js';
+import { flag, text } from '../cli/option-kinds.js';
+import { NEW_CLUSTER } from '../cli/peers.js';
+import { command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
-import { CliError, EXIT, type ExitCode, unavailable } from '../errors.js';
+import { CliError, EXIT, unavailable } from '../errors.js';
+import { timeOf } from '../io/entries.js';
+import { NewFile } from '../io/files.js';
 import { openInput } from '../io/input.js';
-import { ProgressBar } from '../io/progress-bar.js';
-import { Stop } from '../stop.js';
+import { stopwatch, withProgress } from '../io/progress.js';
+import { type Stop, stoppable } from '../stop.js';
 
-type Store = typeof StoreModule;
+const backup = text('the backup; - reads it from stdin');
 
-export interface SaveArgs {
-  readonly file: string;
-  readonly overwrite: boolean;
-}
+export const SNAPSHOT: Rows = {
+  'snapshot save <file>': command({
+    about: 'back up the cluster while it runs',
+    uses: READS,
+    has: {
+      file: text('the file to write; - writes to stdout'),
+      overwrite: flag('replace FILE if it exists'),
+    },
+    run: (context, { file, overwrite }) =>
+      withStore(async (store) => {
+        const { out } = context;
+        const took = stopwatch();
+        const sink = file === '-' ? null : await NewFile.open(file, overwrite);
+        return stoppable(context.stop, async (stop) => {
+          try {
+            const saved = await saveFromAny(context, store, sink, stop);
+            await sink?.commit();
+            const [ms, time] = took();
+            const json = { file, ...backupJson(saved), ms };
+            const { head } = saved.header;
+            const words = `saved ${head.keys} keys at revision ${head.revision}, ${saved.bytes} bytes, content hash ${head.contentHash.toString()}, in ${time}`;
+            if (sink === null) out.note(out.format === 'json' ? JSON.stringify(json) : words);
+            else await out.result(json, words);
+            return EXIT.done;
+          } finally {
+            await sink?.close();
+          }
+        });
+      }),
+  }),
 
-/** Saves a backup from the first endpoint that can give a whole one. */
-export async function snapshotSave(context: Context, { file, overwrite }: SaveArgs): Promise<ExitCode> {
-  const store = await import('@kvd/store');
-  const begunMs = performance.now();
-  const sink = await openSink(file, overwrite, context.out);
-  const stop = new Stop(context.stop);
-  let whole = false;
-  try {
-    const saved = await saveFromAny(context, store, sink, stop);
-    await sink.commit();
-    whole = true;
-    const json = { file, ...backupJson(saved), ms: Math.round(performance.now() - begunMs) };
-    const { head } = saved.header;
-    const words = `saved ${head.keys} keys at revision ${head.revision}, ${saved.bytes} bytes, content hash ${head.contentHash.toString()}, in ${(json.ms / 1000).toFixed(1)} s`;
-    if (file === '-') context.out.note(context.out.format === 'json' ? JSON.stringify(json) : words);
-    else await context.out.result(json, words);
-    return EXIT.done;
-  } catch (error) {
-    if (stop.by !== null) return stop.exitCode;
-    throw refusalOf(store, error);
-  } finally {
-    stop.end();
-    if (!whole) await sink.discard();
-  }
-}
+  'snapshot status <file>': command({
+    about: 'check a backup, and show what is in it',
+    uses: [],
+    has: { file: backup },
+    more: 'Exits with 1 when the backup is damaged.',
+    run: ({ out }, { file }) =>
+      withStore(async (store) => {
+        try {
+          const checked = await withProgress('checking', 'keys', async (show) =>
+            store.checkBackup(await openInput(file), show),
+          );
+          const json = { file, ...backupJson(checked) };
+          await out.result(json, (await import('../io/fitted-table.js')).fieldsTable(json));
+          return EXIT.done;
+        } catch (error) {
+          if (!(error instanceof store.BackupError)) throw error;
+          const { kind, message } = error;
+          await out.result({ file, whole: false, kind, message }, `${file}: ${message}`);
+          return EXIT.negative;
+        }
+      }),
+  }),
 
+  'snapshot restore <file>': command({
+    about: 'make a new cluster from a backup',
+    uses: [],
+    has: { file: backup, ...NEW_CLUSTER },
+    run: (context, { file, data, peers: members, revisionStep }) =>
+      withStore(async (store) => {
+        const took = stopwatch();
+        const { backup: read, cluster } = await withProgress('restoring', 'keys', async (onProgress) =>
+          store.restoreBackup(data, await openInput(file), {
+            clusterId: randomBytes(16).toString('hex'),
+            members,
+            revisionStep: revisionStep ?? store.DEFAULT_REVISION_STEP,
+            onProgress,
+          }),
+        );
+        const [ms, time] = took();
+        await tellRestored(context, cluster, { backup: backupJson(read), ms }, [
+          `restored ${cluster.keys} keys, content hash ${cluster.contentHash} as in the backup, in ${time}`,
+          `new cluster ${cluster.clusterId}, revision ${cluster.revision} (the backup's was ${read.header.head.revision})`,
+        ]);
+      }),
+  }),
+};
+
+/** Saves a backup from the first endpoint that can give a whole one. @param sink null: stdout */
 async function saveFromAny(
   context: Context,
   store: Store,
-  sink: BackupSink,
+  sink: NewFile | null,
   stop: Stop,
 ): Promise<CheckedBackup> {
   const { endpoints, consistency, timeoutMs, tls, out } = context;
   const options = { timeoutMs, signal: stop.signal, tls };
-  let failure: unknown = unavailable('no replica was asked');
   for (const [i, address] of endpoints.entries()) {
     const decoder = new store.BackupDecoder();
-    const bar = new ProgressBar('saving', 'keys');
-    let begun = false;
+    let isBegun = false;
     try {
-      for await (const bytes of fetchBytes(address, `/v1/snapshot?consistency=${consistency}`, options)) {
-        begun = true;
-        decoder.push(bytes);
-        await sink.write(bytes);
-        bar.show(decoder.keys, decoder.header?.head.keys ?? 0);
-      }
-      return decoder.finish();
+      return await withProgress('saving', 'keys', async (show) => {
+        for await (const bytes of fetchBytes(address, `/v1/snapshot?consistency=${consistency}`, options)) {
+          isBegun = true;
+          decoder.push(bytes);
+          await (sink ?? out).write(bytes);
+          show(decoder.keys, decoder.header?.head.keys ?? 0);
+        }
+        return decoder.finish();
+      });
     } catch (error) {
-      // Another replica is asked only for a failure of this one, and only if the bytes that were written can
-      // be dropped.
+      // Another replica is asked only for a failure of this one. What went to stdout cannot be taken back.
       const isTheirs = error instanceof KvdError || error instanceof CliError;
-      if (stop.by !== null || !isTheirs) throw error;
-      failure = error;
-      if (begun && !(await sink.restart())) throw error;
-      if (i + 1 < endpoints.length) out.note(`kvctl: ${error.message}; asking the next replica`);
-    } finally {
-      bar.end();
+      if (stop.by !== null || !isTheirs || (isBegun && sink === null) || i + 1 === endpoints.length)
+        throw error;
+      await sink?.restart();
+      out.note(`kvctl: ${error.message}; asking the next replica`);
     }
   }
-  throw failure;
+  throw unavailable('no replica was asked');
 }
 
-/** Checks a backup. Exits with 1 and says why when it is damaged. */
-export async function snapshotStatus(context: Context, file: string): Promise<ExitCode> {
-  const store = await import('@kvd/store');
-  const bar = new ProgressBar('checking', 'keys');
-  try {
-    const checked = await store.checkBackup(await openInput(file), showOn(bar));
-    bar.end();
-    const json = { file, ...backupJson(checked) };
-    await context.out.result(json, tableOf(json));
-    return EXIT.done;
-  } catch (error) {
-    bar.end();
-    if (!(error instanceof store.BackupError)) throw error;
-    const { kind, message } = error;
-    await context.out.result({ file, whole: false, kind, message }, `${file}: ${message}`);
-    return EXIT.negative;
-  }
-}
-
-export interface RestoreArgs {
-  readonly file: string;
-  readonly data: string;
-  readonly peers: readonly SeedMember[];
-  readonly revisionStep?: number | undefined;
-}
-
-export async function snapshotRestore(context: Context, args: RestoreArgs): Promise<ExitCode> {
-  const { file, data, peers: members } = args;
-  const store = await import('@kvd/store');
-  const begunMs = performance.now();
-  const bar = new ProgressBar('restoring', 'keys');
-  try {
-    const { backup, cluster } = await store.restoreBackup(data, await openInput(file), {
-      clusterId: randomBytes(16).toString('hex'),
-      members,
-      revisionStep: args.revisionStep ?? store.DEFAULT_REVISION_STEP,
-      onProgress: showOn(bar),
-    });
-    bar.end();
-    const ms = Math.round(performance.now() - begunMs);
-    const json = { ...clusterJson(cluster), backup: backupJson(backup), ms };
-    const words = [
-      `restored ${cluster.keys} keys, content hash ${cluster.contentHash} as in the backup, in ${(ms / 1000).toFixed(1)} s`,
-      `new cluster ${cluster.clusterId}, revision ${cluster.revision} (the backup's was ${backup.header.head.revision})`,
-      ...cluster.directories.map(({ replicaId, path }) => `kvd --id ${replicaId} --data ${path}`),
-    ];
-    await context.out.result(json, words.join('\n'));
-    return EXIT.done;
-  } catch (error) {
-    throw refusalOf(store, error);
-  } finally {
-    bar.end();
-  }
-}
-
-/** Turns an error about a backup, or about where to restore it, into a refusal: exit 4. */
-function refusalOf(store: Store, error: unknown): unknown {
-  if (!(error instanceof store.BackupError)) return error;
-  return new CliError(
-    EXIT.refused,
-    `KVCTL_BACKUP_${error.kind.toUpperCase().replace('-', '_')}`,
-    error.message,
-  );
-}
-
-function showOn(bar: ProgressBar): BackupProgress {
-  return (keys, of) => bar.show(keys, of);
+/** The JSON object that `snapshot save` and `snapshot status` print. */
+function backupJson({ header, ...found }: CheckedBackup): Record<string, unknown> {
+  const { version, clusterId, replicaId, wallMs, compactRevision, head } = header;
+  return {
+    whole: true,
+    clusterId,
+    replica: replicaId,
+    takenAt: timeOf(wallMs),
+    ...(version !== '' && { version }),
+    slot: head.appliedThrough,
+    revision: head.revision,
+    compactRevision,
+    keys: head.keys,
+    sessions: found.sessions,
+    leases: found.leases,
+    idempotencyKeys: found.idempotencyKeys,
+    stateHash: head.runningHash.toString(),
+    contentHash: head.contentHash.toString(),
+    members: (head.configurations.at(-1)?.configuration.members ?? []).map((member) => ({
+      id: member.replicaId,
+      address: member.address,
+      role: member.role,
+    })),
+    bytes: found.bytes,
+  };
 }

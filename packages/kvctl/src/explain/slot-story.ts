@@ -1,4 +1,5 @@
 /** Tells in sentences how a change went through the replicas, from one line of `GET /v1/slots`. Pure. */
+import type { JsonFields } from '@kvd/protocol';
 import { printable } from '../io/bytes.js';
 
 type Stage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';
@@ -84,14 +85,14 @@ export function changeText(change: Change): string {
 }
 
 /** The text of a key, or of the range from one key to another. */
-function keyOf(fields: Readonly<Record<string, unknown>>): string {
+function keyOf(fields: JsonFields): string {
   const read = (name: string): string | null => {
     const [text, base64] = [fields[name], fields[`${name}Base64`]];
     if (typeof text === 'string') return safe(text);
     return typeof base64 === 'string' ? `base64:${base64}` : null;
   };
   const [from, to] = [read('from'), read('to')];
-  return read('key') ?? (from === null ? '' : `${from} to ${to === '' ? 'the end' : (to ?? 'the end')}`);
+  return read('key') ?? (from === null ? '' : `${from} to ${to || 'the end'}`);
 }
 
 /** Any client may write these texts. Control characters must not reach the terminal. */

@@ -1,5 +1,5 @@
-/** Converts keys and values between typed text and bytes. Pure. */
-import { KvdError, parseBase64 } from '@kvd/protocol';
+/** Converts keys and values between typed text and bytes, and counts things in words. Pure. */
+import { parseBase64 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { usage } from '../errors.js';
 
@@ -20,13 +20,6 @@ export function parseBytes(text: string, encoding: Encoding): Uint8Array {
   }
   const bytes = parseBase64(text);
   if (bytes === null) throw usage(`'${text}' is not base64`);
-  return bytes;
-}
-
-/** Decodes a key. @throws CliError usage; KvdError KVD_BAD_REQUEST for an empty key, as a replica does */
-export function parseKey(text: string, encoding: Encoding): Uint8Array {
-  const bytes = parseBytes(text, encoding);
-  if (bytes.length === 0) throw new KvdError('KVD_BAD_REQUEST', 'a key has at least one byte');
   return bytes;
 }
 
@@ -68,3 +61,16 @@ export function escaped(text: string): string {
     return hex.length > 2 ? `\\u${hex.padStart(4, '0')}` : `\\x${hex.padStart(2, '0')}`;
   });
 }
+
+/** Writes bytes for the query of a URL. */
+export function percent(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('hex').replace(/../g, '%$&');
+}
+
+/** Counts things in English: `1 replica`, `1,200 keys`. */
+export function plural(count: number, what: string): string {
+  return `${count.toLocaleString('en')} ${what}${count === 1 ? '' : 's'}`;
+}
+
+/** As plural(), without commas in the number. */
+export const counted = (count: number, what: string): string => plural(count, what).replaceAll(',', '');

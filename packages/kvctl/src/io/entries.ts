@@ -1,6 +1,15 @@
-/** Formats entries, events and history as JSON and as text. */
-import type { Entry, HistoryRevision, WatchEvent } from '@kvd/client';
-import { bytesField, type Entry as WireEntry, entryJson, eventJson, type JsonFields } from '@kvd/protocol';
+/** Formats entries, events, history and the results of transactions as JSON and as text. */
+import type { Entry, HistoryRevision, OperationOutcome, TxnResult, WatchEvent } from '@kvd/client';
+import {
+  bytesField,
+  entryJson,
+  eventJson,
+  type JsonFields,
+  outcomeJson,
+  resultJson,
+  txnOperationJson,
+  type Entry as WireEntry,
+} from '@kvd/protocol';
 import { type Encoding, printable, printableAs } from './bytes.js';
 
 export function entryFields(entry: Entry, keysOnly = false): JsonFields {
@@ -24,7 +33,7 @@ export function noteFields(done: HistoryRevision): JsonFields {
   const { wallMs, operationId, idempotencyKey, principal, reason } = done;
   return {
     time: timeOf(wallMs),
-    ...(operationId === undefined ? {} : { operation: operationId }),
+    operation: operationId,
     ...(idempotencyKey === undefined ? {} : bytesField('idempotencyKey', Buffer.from(idempotencyKey))),
     ...(principal === '' ? {} : { principal }),
     ...(reason === '' ? {} : { reason }),
@@ -46,11 +55,53 @@ export function noteText(done: HistoryRevision): string {
 
 const NOTHING = new Uint8Array(0);
 
-export function wireEntry(entry: Entry): WireEntry {
+function wireEntry(entry: Entry): WireEntry {
   const { keyBytes: key, value, createRevision, modRevision, version, lease } = entry;
   return { key, value, createRevision, modRevision, version, lease };
 }
 
-function timeOf(wallMs: number): string {
-  return new Date(wallMs).toISOString();
+/** Formats a time as ISO 8601. Null when it is unknown. */
+export function timeOf(wallMs: number | null | undefined): string | null {
+  return typeof wallMs === 'number' ? new Date(wallMs).toISOString() : null;
+}
+
+type Done = TxnResult['results'][number];
+
+export function txnFields({ revision, succeeded, results }: TxnResult): JsonFields {
+  return { revision, succeeded, results: results.map(doneFields) };
+}
+
+export function txnText({ revision, succeeded, results }: TxnResult): string {
+  const branch = succeeded ? 'then' : 'else';
+  return [`${branch}, revision ${revision}`, ...results.map((done) => `  ${doneText(done)}`)].join('\n');
+}
+
+export function outcomeFields(outcome: OperationOutcome): JsonFields {
+  if (outcome.status !== 'applied') return outcomeJson(outcome);
+  const { result } = outcome;
+  return {
+    status: 'applied',
+    result: result.type === 'txn' ? txnFields(result as TxnResult) : resultJson(result),
+  };
+}
+
+function doneFields(done: Done): JsonFields {
+  if (done.type !== 'entry') return txnOperationJson(done);
+  return { get: done.entry === undefined ? null : entryFields(done.entry) };
+}
+
+function doneText(done: Done): string {
+  if (done.type === 'deleted') return `deleted ${done.deleted}`;
+  if (done.type === 'entry')
+    return done.entry === undefined
+      ? 'get: (absent)'
+      : `get: ${printable(done.entry.keyBytes)}\t${printable(done.entry.value)}`;
+  const [[name, value] = []] = Object.entries(txnOperationJson(done));
+  return value === true ? `${name}` : `${name}: ${typeof value === 'string' ? value : JSON.stringify(value)}`;
+}
+
+/** Names a revision that was found, and when it was made: the time that was asked for may have been of another zone. */
+export function momentText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
+  const made = typeof madeMs === 'number' ? `, made ${timeOf(madeMs)}` : '';
+  return `revision ${revision}${made}${atMs === undefined ? '' : `, the last one until ${timeOf(atMs)}`}`;
 }

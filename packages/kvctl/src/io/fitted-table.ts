@@ -1,4 +1,5 @@
 /** Draws tables that fit a terminal: long cells are wrapped or shortened. Pure. */
+import type { JsonFields } from '@kvd/protocol';
 import Table from 'cli-table3';
 
 /** Columns that a cell takes besides its text: a blank on either side, and the border. */
@@ -53,4 +54,16 @@ export function shortened(text: string, length: number): string {
   if (text.length <= length) return text;
   const end = text.slice(text.lastIndexOf(':'));
   return `${text.slice(0, Math.max(0, length - end.length - 1))}…${end}`;
+}
+
+/** A table with a row for each field. A list has a line for each of its objects. */
+export function fieldsTable(fields: JsonFields): string {
+  const table = new Table({ style: { head: [], border: [] } });
+  for (const [name, value] of Object.entries(fields))
+    table.push({
+      [name]: Array.isArray(value)
+        ? value.map((each) => Object.values(each).join(' ')).join('\n')
+        : String(value),
+    });
+  return table.toString();
 }

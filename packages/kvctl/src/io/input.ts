@@ -1,7 +1,7 @@
 /** Reads files or stdin (`-`), whole or line by line. Every read has a limit. */
 import { PlainText, readPlainText, TextError } from '@kvd/protocol';
 import { createReadStream } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { access, constants, stat } from 'node:fs/promises';
 import type { Readable } from 'node:stream';
 import { CliError, EXIT, reasonOf, refused, usage } from '../errors.js';
 
@@ -75,19 +75,11 @@ export async function openInput(file: string): Promise<Readable> {
 
 /** Fails early when the file cannot be read. @throws CliError usage */
 export async function checkInput(file: string): Promise<void> {
-  // Opening a directory succeeds. Reading it fails later, with an error that does not name it.
-  if (file !== '-' && (await isDirectory(file))) throw usage(`cannot read ${file}: it is a directory`);
-}
-
-/** @throws CliError usage when it cannot be opened */
-async function isDirectory(file: string): Promise<boolean> {
+  if (file === '-') return;
   try {
-    const handle = await open(file, 'r');
-    try {
-      return (await handle.stat()).isDirectory();
-    } finally {
-      await handle.close();
-    }
+    await access(file, constants.R_OK);
+    // Opening a directory succeeds. Reading it fails later, with an error that does not name it.
+    if ((await stat(file)).isDirectory()) throw new Error('it is a directory');
   } catch (error) {
     throw usage(`cannot read ${file}: ${reasonOf(error)}`);
   }

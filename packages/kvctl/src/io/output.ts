@@ -45,22 +45,22 @@ export class Output {
   }
 
   /** Writes a negative answer, as "no such key", to stderr. */
-  negative(code: ErrorCode, message: string): void {
+  negative(code: ErrorCode, message: string): ExitCode {
     this.note(this.format === 'json' ? JSON.stringify({ code, message }) : `kvctl: ${message}`);
+    return EXIT.negative;
+  }
+
+  /** Writes advice to stderr, unless a program reads the output. */
+  advise(text: string): void {
+    if (this.format === 'text') this.note(text);
   }
 
   /** Writes why kvctl fails. `where` begins the message, as in 'line 3: '. */
   error(error: unknown, where = ''): void {
     const { code, message: what } = describeError(error);
     const message = `${where}${what}`;
-    const outcome = error instanceof KvdError ? { outcome: error.outcome } : {};
-    const id = error instanceof KvdError ? error.operationId : undefined;
-    if (this.format === 'json') {
-      this.note(
-        JSON.stringify({ code, message, ...outcome, ...(id === undefined ? {} : { operation: id }) }),
-      );
-      return;
-    }
+    const { outcome, operationId: id } = error instanceof KvdError ? error : ({} as Partial<KvdError>);
+    if (this.format === 'json') return this.note(JSON.stringify({ code, message, outcome, operation: id }));
     this.note(code === 'KVCTL_USAGE' ? `kvctl: ${message}` : `kvctl: ${where}${code}: ${what}`);
     if (id !== undefined) this.note(`kvctl: find out whether it was done: kvctl outcome ${id}`);
   }

@@ -1,6 +1,7 @@
 /** What the readers of `kvctl load` return for each entry of a file, whatever its format. Pure. */
+import type { JsonFields } from '@kvd/protocol';
 import { reasonOf } from '../errors.js';
-import { type Encoding, parseBytes } from '../io/bytes.js';
+import { counted, type Encoding, parseBytes, printable } from '../io/bytes.js';
 
 export interface LoadEntry {
   /** The line where the entry begins, counted from 1. */
@@ -33,7 +34,7 @@ export const isBad = (item: LoadItem): item is BadEntry => 'problem' in item;
  * @param encoding of `key` and `value`
  * @param name what a problem calls the entry, when the file has no such fields
  */
-export function readEntry(fields: Fields, line: number, encoding: Encoding, name?: string): LoadItem {
+export function readEntry(fields: JsonFields, line: number, encoding: Encoding, name?: string): LoadItem {
   try {
     const key = readField(fields, 'key', encoding, name);
     const value = readField(fields, 'value', encoding, name);
@@ -44,9 +45,7 @@ export function readEntry(fields: Fields, line: number, encoding: Encoding, name
   }
 }
 
-export type Fields = Readonly<Record<string, unknown>>;
-
-function readField(fields: Fields, field: string, encoding: Encoding, name?: string): Uint8Array {
+function readField(fields: JsonFields, field: string, encoding: Encoding, name?: string): Uint8Array {
   const inBase64 = `${field}Base64`;
   const isText = fields[field] !== undefined;
   if (isText === (fields[inBase64] !== undefined))
@@ -142,3 +141,19 @@ export function isPlaceInQueue(key: Uint8Array): boolean {
 }
 
 const PLACE_IN_QUEUE = /^kvd\/(lock|election)\/.+\/[0-9a-f]{16}$/s;
+
+const KEYS_SHOWN_MAX = 3;
+
+/** Counts keys, and keeps the first ones for a message. */
+export class KeySample {
+  count = 0;
+  private readonly shown: string[] = [];
+
+  add(key: Uint8Array): void {
+    if (++this.count <= KEYS_SHOWN_MAX) this.shown.push(printable(key));
+  }
+
+  get text(): string {
+    return `${counted(this.count, 'key')} (${this.shown.join(', ')}${this.count > KEYS_SHOWN_MAX ? ', …' : ''})`;
+  }
+}

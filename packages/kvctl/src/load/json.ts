@@ -3,21 +3,20 @@
  * settings of any depth. Several documents may follow each other. What is not a string is stored as it is written,
  * so no digit of a number is lost.
  */
-import { JsonError, type JsonNode, JsonReader, parseJson, TextError, whyNoUtf8 } from '@kvd/protocol';
+import {
+  JsonError,
+  type JsonFields,
+  type JsonNode,
+  JsonReader,
+  parseJson,
+  TextError,
+  whyNoUtf8,
+} from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
+import type { LoadFormat } from '../commands/load.js';
 import type { Encoding } from '../io/bytes.js';
 import { readLines } from '../io/input.js';
-import {
-  entriesOf,
-  type Fields,
-  isBad,
-  KEYS_ONLY,
-  type LoadItem,
-  type Path,
-  readEntry,
-  type Setting,
-} from './entry.js';
-import type { LoadFormat } from './formats.js';
+import { entriesOf, isBad, KEYS_ONLY, type LoadItem, type Path, readEntry, type Setting } from './entry.js';
 
 /** Fits the longest key and value with every byte escaped as \u00XX. */
 export const LINE_BYTES_MAX = 8 * 1024 * 1024;
@@ -44,7 +43,7 @@ export async function* readJsonLines(
 /** True for a line as dump writes it. */
 export function isEntryLine(text: string): boolean {
   try {
-    const fields = JSON.parse(text) as Fields;
+    const fields = JSON.parse(text) as JsonFields;
     return (
       ('key' in fields || 'keyBase64' in fields) &&
       ('value' in fields || 'valueBase64' in fields) &&
@@ -56,7 +55,7 @@ export function isEntryLine(text: string): boolean {
 }
 
 /** Tells the program that wrote an entry from fields that only it writes. */
-function writerOf(fields: Fields): LoadFormat {
+function writerOf(fields: JsonFields): LoadFormat {
   const has = (...names: string[]): boolean => names.every((name) => name in fields);
   if (has('key', 'create_revision', 'mod_revision')) return 'etcd';
   return has('key', 'flags') || has('Key', 'Flags') ? 'consul' : 'json';
@@ -69,14 +68,13 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   const settings: Setting[] = [];
   /** Of each entry of etcd. etcdctl leaves out empty ones. */
   const etcdValues: unknown[] = [];
-
   const written = ({ start, end }: JsonNode): string => text.slice(start, end);
   const textOf = (node: JsonNode): string | null =>
     node.type === 'string' ? node.text : written(node) === 'null' ? null : written(node);
 
   function addEntry(node: JsonNode, writer = format): void {
     const line = reader.lineAt(node.start);
-    const fields = JSON.parse(written(node)) as Fields;
+    const fields = JSON.parse(written(node)) as JsonFields;
     if (node.type !== 'object') return void items.push(entryOf(fields, line, encoding));
     const { key = fields['Key'], value, lease } = fields;
     switch (writer === 'auto' ? writerOf(fields) : writer) {
@@ -150,7 +148,7 @@ function find(node: JsonNode | undefined, name: RegExp): JsonNode | undefined {
 
 function entryOf(fields: unknown, line: number, encoding: Encoding): LoadItem {
   if (typeof fields === 'object' && fields !== null && !Array.isArray(fields))
-    return readEntry(fields as Fields, line, encoding);
+    return readEntry(fields as JsonFields, line, encoding);
   return { line, problem: 'not an object with "key" and "value"' };
 }
 

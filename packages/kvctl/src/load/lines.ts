@@ -1,6 +1,15 @@
-/** Reads formats that have no specification and go line by line: INI, and what etcdctl and consul print. Pure. */
+/** Reads formats that have no specification and go line by line: INI, .env, and what etcdctl and consul print. Pure. */
 import { TextError } from '@kvd/protocol';
-import { KEYS_ONLY, type LineNote, type Setting, typographicQuotes } from './entry.js';
+import type { Encoding } from '../io/bytes.js';
+import {
+  KEYS_ONLY,
+  lineEndsIn,
+  type LineNote,
+  type LoadItem,
+  readEntry,
+  type Setting,
+  typographicQuotes,
+} from './entry.js';
 
 /** Groups: the name, and the one in quotes of git's [remote "origin"]. */
 const SECTION = /^\[\s*([^[\]]+?)(?:\s+"(.*)")?\s*\]\s*(?:[;#].*)?$/;
@@ -98,4 +107,58 @@ function listing(pairs: readonly Pair[], exact: string): (Setting | LineNote)[] 
     return { line, path: [key], text };
   });
   return [{ line: 1, note: doubt }, ...settings];
+}
+
+/**
+ * Groups: the name; then the value between ', between ", between `, or plain. A quoted value may have several
+ * lines.
+ */
+const ENV_ASSIGNMENT =
+  /[ \t]*(?:export[ \t]+)?([^\s=#'"`]+)[ \t]*=(?:[ \t]*(?:'([^']*)'|"([^"\\]*(?:\\[^][^"\\]*)*)"|`([^`]*)`)|(?![ \t]*['"`])([^\r\n]*?))[ \t]*(?:[ \t]#[^\r\n]*)?(?=[\r\n]|$)/y;
+/** The rest of a line, with its end. */
+const LINE = /[^\r\n]*(?:\r\n?|\n|$)/y;
+const ESCAPE = /\\([nr"\\$`])/g;
+
+/** True when the first line that is not blank or a comment is NAME=value. */
+export function isEnv(text: string): boolean {
+  return /^(?:[ \t]*(?:#.*)?\n)*[ \t]*(?:export[ \t]+)?[^\s=#'"`,;]+[ \t]*=/.test(text);
+}
+
+/**
+ * Reads NAME=value, with quotes, comments and `export`. A name may be any key, even with slashes. As in a shell, a # begins a
+ * comment only after a blank. Libraries for such files cut values at any #, and skip lines that they do not understand.
+ */
+export function readEnv(text: string, encoding: Encoding): LoadItem[] {
+  const items: LoadItem[] = [];
+  let line = 1;
+  for (let at = 0; at < text.length; ) {
+    ENV_ASSIGNMENT.lastIndex = at;
+    const found = ENV_ASSIGNMENT.exec(text);
+    const end = found === null ? at : ENV_ASSIGNMENT.lastIndex;
+    LINE.lastIndex = end;
+    const part = text.slice(at, end) + (LINE.exec(text)?.[0] ?? '');
+    if (found !== null) items.push(itemOf(found, line, encoding));
+    else if (!/^\s*(#|$)/.test(part)) items.push({ line, problem: whyNoAssignment(part) });
+    line += lineEndsIn(part);
+    at += part.length;
+  }
+  return items;
+}
+
+function itemOf(
+  [, name = '', single, double, back, plain]: RegExpExecArray,
+  line: number,
+  encoding: Encoding,
+): LoadItem {
+  const text = single ?? double?.replace(ESCAPE, unescaped) ?? back ?? plain?.trim() ?? '';
+  const problem = plain === undefined ? '' : typographicQuotes(text);
+  return problem === '' ? readEntry({ key: name, value: text }, line, encoding, name) : { line, problem };
+}
+
+function unescaped(_: string, c: string): string {
+  return c === 'n' ? '\n' : c === 'r' ? '\r' : c;
+}
+
+function whyNoAssignment(line: string): string {
+  return /=\s*['"`]/.test(line) ? 'a quote is not closed, or something follows it' : 'not NAME=value';
 }

@@ -4,25 +4,36 @@
  * up with what has changed in etcd since. At the end both are read once more and compared.
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
-import { KEY_BYTES_MAX, leaseNumber, VALUE_BYTES_MAX } from '@kvd/protocol';
-import { refused } from '../errors.js';
+import {
+  type JsonFields,
+  KEY_BYTES_MAX,
+  LEASE_TTL_MS_MAX,
+  leaseNumber,
+  parseBase64,
+  prefixEnd,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
+import { once } from 'node:events';
+import http from 'node:http';
+import https from 'node:https';
+import { text as textOfStream } from 'node:stream/consumers';
+import { CliError, refused, unavailable, usage } from '../errors.js';
+import { objectsIn, parseObject } from '../http.js';
 import { printable } from '../io/bytes.js';
-import type { EtcdEntry, EtcdGateway } from './etcd-gateway.js';
+import { KeySample } from './entry.js';
 import { PutWindow } from './put-window.js';
-import { Sample } from './store.js';
 
 const PAGE_BYTES = 4 * 1024 * 1024;
 const PAGE_KEYS_MAX = 4_096;
 const FIRST_PAGE_KEYS = 64;
 const LEASES_AT_ONCE = 16;
-const KEYS_SHOWN_MAX = 3;
 
 export interface MoveOptions {
   readonly prefix: Uint8Array;
   /** Delete keys that etcd does not have. */
   readonly deletes: boolean;
   /** For each operation in kvd. `reason` is for the history. */
-  readonly asking: { readonly reason?: string; readonly timeoutMs?: number };
+  readonly asking: { readonly reason?: string; readonly timeoutMs: number };
   readonly onPage?: (done: number, total: number) => void;
 }
 
@@ -33,11 +44,11 @@ export class EtcdMove {
   deleted = 0;
   leases = 0;
   revision = '0';
-  readonly tooLarge = new Sample(KEYS_SHOWN_MAX);
+  readonly tooLarge = new KeySample();
   /** Found by the comparison at the end: keys that are missing or have another value or lease in kvd. */
-  readonly different = new Sample(KEYS_SHOWN_MAX);
+  readonly different = new KeySample();
   /** Found by the comparison at the end: keys that only kvd has. */
-  readonly extra = new Sample(KEYS_SHOWN_MAX);
+  readonly extra = new KeySample();
   /** For each lease: does it live? */
   private readonly known = new Map<bigint, Promise<boolean>>();
   /** The leases that were moved, by the numbers that kvd knows them by. */
@@ -50,7 +61,19 @@ export class EtcdMove {
   ) {}
 
   /** @throws CliError, KvdError. What is stored until then stays. */
-  async run(): Promise<void> {
+  async run(): Promise<this> {
+    try {
+      await this.move();
+      await this.compare();
+      return this;
+    } catch (error) {
+      if (error instanceof Error && this.moved > 0)
+        error.message += `. ${this.moved} keys are moved; the same command goes on from there`;
+      throw error;
+    }
+  }
+
+  private async move(): Promise<void> {
     if (this.options.prefix.length === 0) await this.moveLeases();
     for await (const difference of this.differences()) {
       await this.store(difference.missing);
@@ -62,12 +85,12 @@ export class EtcdMove {
   }
 
   /** Reads both once more. */
-  async compare(): Promise<void> {
+  private async compare(): Promise<void> {
     this.known.clear();
     for await (const { missing, extra } of this.differences()) {
       for (const entry of missing)
-        if (!isTooLarge(entry) && (await this.isAlive(entry))) this.different.add(printable(entry.key));
-      for (const { keyBytes } of extra) this.extra.add(printable(keyBytes));
+        if (!isTooLarge(entry) && (await this.isAlive(entry))) this.different.add(entry.key);
+      for (const { keyBytes } of extra) this.extra.add(keyBytes);
     }
   }
 
@@ -100,15 +123,14 @@ export class EtcdMove {
   /** `to`: exclusive; null: to the end of the prefix. */
   private async differencesIn(entries: readonly EtcdEntry[], from: Uint8Array, to: Uint8Array | null) {
     const { prefix, asking } = this.options;
-    const { timeoutMs } = asking;
     const here = new Map<string, Entry>();
     const range = {
       ...(to === null ? { prefix, from } : { from, to }),
-      ...(timeoutMs !== undefined && { timeoutMs }),
+      timeoutMs: asking.timeoutMs,
     };
-    for await (const entry of this.client.scan(range)) here.set(textOf(entry.keyBytes), entry);
+    for await (const entry of this.client.scan(range)) here.set(idOf(entry.keyBytes), entry);
     const missing = entries.filter((entry) => {
-      const name = textOf(entry.key);
+      const name = idOf(entry.key);
       const found = here.get(name);
       here.delete(name);
       if (found === undefined || found.lease !== leaseNumber(entry.lease)) return true;
@@ -122,7 +144,7 @@ export class EtcdMove {
     const { asking } = this.options;
     for (const [line, entry] of entries.entries()) {
       const { key, value, lease } = entry;
-      if (isTooLarge(entry)) this.tooLarge.add(printable(key));
+      if (isTooLarge(entry)) this.tooLarge.add(key);
       // A key whose lease has ended since is gone from etcd, too.
       else if (await this.isAlive(entry)) {
         const options = lease === 0n ? asking : { ...asking, lease: leaseNumber(lease) };
@@ -185,4 +207,187 @@ export class EtcdMove {
 const isTooLarge = ({ key, value }: EtcdEntry): boolean =>
   key.length > KEY_BYTES_MAX || value.length > VALUE_BYTES_MAX;
 
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
+const idOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
+
+interface EtcdAccess {
+  /** http://HOST:PORT, or https. */
+  readonly url: string;
+  /** Empty: none. */
+  readonly user: string;
+  readonly password: string;
+  /** Contents of PEM files. */
+  readonly tls: https.AgentOptions;
+}
+
+interface EtcdEntry {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  /** 0: none. */
+  readonly lease: bigint;
+}
+
+interface EtcdPage {
+  readonly entries: readonly EtcdEntry[];
+  /** How many keys there are from the first one of the page on. */
+  readonly count: number;
+  readonly revision: string;
+}
+
+interface EtcdLease {
+  readonly ttlMs: number;
+  readonly leftMs: number;
+}
+
+const TIMEOUT_MS = 30_000;
+/** etcd's word for a range without an end. */
+const NO_END = Buffer.of(0);
+
+/**
+ * Asks an etcd by its JSON gateway, which every etcd since 3.4 serves beside gRPC. Keys and values are base64
+ * there, and numbers of 64 bits are text. Fields with 0 or nothing in them are left out.
+ */
+export class EtcdGateway {
+  readonly name: string;
+  private readonly url: URL;
+  private readonly agent: http.Agent;
+  private token = '';
+
+  /** @throws CliError usage when the URL is none */
+  constructor(
+    private readonly access: EtcdAccess,
+    private readonly stop?: AbortSignal,
+  ) {
+    const url = URL.canParse(access.url) ? new URL(access.url) : null;
+    if (url === null || !/^https?:$/.test(url.protocol) || url.pathname !== '/' || url.username !== '')
+      throw usage(`--from: '${access.url}' is not http://HOST:PORT or https://HOST:PORT`);
+    this.url = url;
+    this.name = `the etcd at ${url.host}`;
+    const options = { keepAlive: true, maxSockets: 16 };
+    this.agent =
+      url.protocol === 'https:' ? new https.Agent({ ...options, ...access.tls }) : new http.Agent(options);
+  }
+
+  close(): void {
+    this.agent.destroy();
+  }
+
+  /**
+   * The next keys from `from` on that begin with `prefix`. `revision`: as of then; 0: now.
+   * @throws CliError refused, also when etcd no longer has the revision; unavailable
+   */
+  async range(prefix: Uint8Array, from: Uint8Array, limit: number, revision: string): Promise<EtcdPage> {
+    const end = prefixEnd(prefix);
+    const answer = await this.ask('/v3/kv/range', {
+      key: base64(from.length === 0 ? NO_END : from),
+      range_end: base64(end.length === 0 ? NO_END : end),
+      limit: String(limit),
+      revision,
+    });
+    const { kvs = [], count = '0', header } = answer;
+    if (!Array.isArray(kvs) || typeof header !== 'object' || header === null) throw this.strange('no header');
+    return {
+      entries: kvs.map((kv: JsonFields) => this.entryOf(kv)),
+      count: Number(count),
+      revision: textOf((header as JsonFields)['revision'], '0'),
+    };
+  }
+
+  /** The ids of all leases. */
+  async leases(): Promise<bigint[]> {
+    const { leases } = await this.ask('/v3/lease/leases', {});
+    return objectsIn(leases).map(({ ID }) => BigInt(String(ID)));
+  }
+
+  /** Null when the lease has ended. */
+  async lease(id: bigint): Promise<EtcdLease | null> {
+    const { TTL = '0', grantedTTL = '0' } = await this.ask('/v3/lease/timetolive', { ID: String(id) });
+    if (Number(grantedTTL) <= 0 || Number(TTL) < 0) return null;
+    const ttlMs = Math.min(Number(grantedTTL) * 1_000, LEASE_TTL_MS_MAX);
+    // etcd tells whole seconds, rounded down.
+    return { ttlMs, leftMs: Math.min((Number(TTL) + 1) * 1_000, ttlMs) };
+  }
+
+  private async ask(path: string, body: JsonFields): Promise<JsonFields> {
+    if (this.access.user !== '' && this.token === '') await this.authenticate();
+    try {
+      return await this.post(path, body);
+    } catch (error) {
+      // A token ends after some minutes, when etcd's leader starts anew, or when its users or roles change.
+      if (
+        !(error instanceof CliError) ||
+        !/invalid auth token|revision of auth store is old/.test(error.message)
+      )
+        throw error;
+      await this.authenticate();
+      return this.post(path, body);
+    }
+  }
+
+  private async authenticate(): Promise<void> {
+    const { user: name, password } = this.access;
+    this.token = '';
+    const { token } = await this.post('/v3/auth/authenticate', { name, password });
+    if (typeof token !== 'string') throw this.strange('no token');
+    this.token = token;
+  }
+
+  private async post(path: string, body: JsonFields): Promise<JsonFields> {
+    const { statusCode: status, text } = await this.send(path, JSON.stringify(body));
+    let answer: JsonFields;
+    try {
+      answer = parseObject(text);
+    } catch (error) {
+      throw this.strange(error instanceof SyntaxError ? `HTTP ${status} without JSON` : 'no object');
+    }
+    if (status === 200) return answer;
+    throw refused(`${this.name}: ${textOf(answer['message'] ?? answer['error'], `HTTP ${status}`)}`);
+  }
+
+  private async send(path: string, body: string) {
+    const headers = {
+      'content-type': 'application/json',
+      ...(this.token !== '' && { authorization: this.token }),
+    };
+    const late = AbortSignal.timeout(TIMEOUT_MS);
+    const signal = this.stop === undefined ? late : AbortSignal.any([late, this.stop]);
+    const request = (this.url.protocol === 'https:' ? https : http).request(new URL(path, this.url), {
+      method: 'POST',
+      headers,
+      agent: this.agent,
+      signal,
+    });
+    try {
+      const [response] = (await once(request.end(body), 'response')) as [http.IncomingMessage];
+      return { statusCode: response.statusCode, text: await textOfStream(response) };
+    } catch (error) {
+      if (this.stop?.aborted) throw error;
+      const why = late.aborted
+        ? `no answer within ${TIMEOUT_MS / 1_000} s`
+        : whyNot((error as Error).message);
+      throw unavailable(`${this.name}: ${why || 'no connection'}`);
+    }
+  }
+
+  private entryOf({ key, value = '', lease = '0' }: JsonFields): EtcdEntry {
+    const [keyBytes, valueBytes] = [key, value].map((text) => parseBase64(String(text)));
+    if (!keyBytes || !valueBytes) throw this.strange('a key or value is not base64');
+    return { key: keyBytes, value: valueBytes, lease: BigInt(String(lease)) };
+  }
+
+  private strange(why: string): CliError {
+    return refused(`${this.name} does not answer as etcd does: ${why}`);
+  }
+}
+
+/** What OpenSSL says of certificates, with the option that helps. */
+function whyNot(message: string): string {
+  if (/alert certificate required/.test(message)) return 'it asks for a certificate: --from-cert, --from-key';
+  return /certificate/.test(message) ? `${message}: --from-ca names the file with its CA` : message;
+}
+
+/** The text in a field of JSON. */
+function textOf(value: unknown, absent: string): string {
+  return typeof value === 'string' ? value : absent;
+}
+
+const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');

@@ -5,13 +5,12 @@
 import { readPlainText, TextError } from '@kvd/protocol';
 import { extname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import type { LoadFormat } from '../commands/load.js';
 import type { Encoding } from '../io/bytes.js';
 import { convert } from '../io/input.js';
 import { entriesOf, isBad, type LineNote, type LoadItem, type Setting } from './entry.js';
-import { isEnv, readEnv } from './env.js';
-import type { LoadFormat } from './formats.js';
 import { isEntryLine, LINE_BYTES_MAX, readJson, readJsonLines } from './json.js';
-import { readConsulText, readEtcdText, readIni } from './lines.js';
+import { isEnv, readConsulText, readEnv, readEtcdText, readIni } from './lines.js';
 
 /** Limit for all formats but JSON lines. */
 const WHOLE_BYTES_MAX = 32 * 1024 * 1024;

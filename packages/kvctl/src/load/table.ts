@@ -6,7 +6,7 @@
 import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
 import type { Encoding } from '../io/bytes.js';
-import { lineEndsIn, type LoadItem, readEntry, typographicQuotes } from './entry.js';
+import { lineEndsIn, type LineNote, type LoadItem, readEntry, typographicQuotes } from './entry.js';
 
 /** The header must be in the first lines. */
 const HEADER_LINES_MAX = 50;
@@ -54,14 +54,20 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const rows = splitRows(text, header);
   if (!Array.isArray(rows)) return [rows];
   const [{ cells: head } = { cells: [] }, ...rest] = rows;
-  const table = new Table(head, header, encoding);
-  return [
-    ...notes,
-    ...table.notes(),
-    ...table.notesOnBlanks(rest),
-    ...rest.flatMap((row) => table.read(row)),
-  ];
+  const { line, separator } = header;
+  const names = head.map((cell) => cell.text.trim());
+  const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === nameOf(name)));
+  const twice = columns.find((name, index) => name !== undefined && columns.indexOf(name) < index);
+  if (twice !== undefined) return [{ line, problem: `two columns are called ${twice}` }];
+  const others = names.filter((name, index) => columns[index] === undefined && name !== '');
+  if (others.length > 0) notes.push({ line, note: `left out other columns: ${others.join(', ')}` });
+  // Where the header has blanks beside its names, those in the rows may be there for the eye only.
+  if (head.some(({ hasEdges }) => hasEdges)) notes.push(...noteOnBlanks(rest, columns));
+  return [...notes, ...rest.flatMap((row) => readRow(row, columns, separator, encoding))];
 }
+
+/** The field in each column. Undefined: the column is left out. */
+type Columns = readonly (string | undefined)[];
 
 interface Row {
   /** The line where it begins, counted from 1. */
@@ -119,69 +125,44 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   }
 }
 
-class Table {
-  private readonly names: readonly string[];
-  private readonly columns: readonly (string | undefined)[];
-
-  constructor(
-    private readonly head: readonly Cell[],
-    private readonly header: Header,
-    private readonly encoding: Encoding,
-  ) {
-    this.names = head.map(({ text }) => text.trim());
-    this.columns = this.names.map((name) => FIELDS.find((field) => field.toLowerCase() === nameOf(name)));
-  }
-
-  /** Remarks about the header. */
-  notes(): LoadItem[] {
-    const { line } = this.header;
-    const twice = this.columns.find(
-      (name, index) => name !== undefined && this.columns.indexOf(name) < index,
+function noteOnBlanks(rows: readonly Row[], columns: Columns): LineNote[] {
+  for (const { line, cells } of rows) {
+    const cell = cells.find(
+      ({ hasEdges, isBlank }, index) => hasEdges && !isBlank && /^(key|value)$/.test(columns[index] ?? ''),
     );
-    if (twice !== undefined) return [{ line, problem: `two columns are called ${twice}` }];
-    const others = this.names.filter((name, index) => this.columns[index] === undefined && name !== '');
-    return others.length === 0 ? [] : [{ line, note: `left out other columns: ${others.join(', ')}` }];
+    if (cell !== undefined)
+      return [
+        { line, note: `the blanks in '${cell.text}' are stored, too: only beside quotes they mean nothing` },
+      ];
   }
+  return [];
+}
 
-  /** Where the header has blanks beside its names, those in the rows may be there for the eye only. */
-  notesOnBlanks(rows: readonly Row[]): LoadItem[] {
-    if (!this.head.some(({ hasEdges }) => hasEdges)) return [];
-    for (const { line, cells } of rows) {
-      const cell = cells.find(({ hasEdges, isBlank }, index) => hasEdges && !isBlank && this.isText(index));
-      if (cell === undefined) continue;
-      const note = `the blanks in '${cell.text}' are stored, too: only beside quotes they mean nothing`;
-      return [{ line, note }];
-    }
-    return [];
+function readRow({ line, cells }: Row, columns: Columns, separator: string, encoding: Encoding): LoadItem[] {
+  const filled = cells.findLastIndex(({ isBlank }) => !isBlank) + 1;
+  if (filled === 0) return [];
+  if (filled > columns.length)
+    return [
+      {
+        line,
+        problem: `${cells.length} cells, and the header has ${columns.length}: a value with ${separator} in it needs quotes`,
+      },
+    ];
+  const fields: Record<string, string> = {};
+  for (const [index, { text, isBlank }] of cells.entries()) {
+    const name = columns[index];
+    // In a table with columns for text and for base64, each row fills one of them.
+    if (name !== undefined && (!isBlank || name.startsWith('value'))) fields[name] = text;
   }
-
-  read({ line, cells }: Row): LoadItem[] {
-    if (cells.every(({ isBlank }) => isBlank)) return [];
-    if (cells.slice(this.names.length).some(({ isBlank }) => !isBlank)) {
-      const { separator } = this.header;
-      const problem = `${cells.length} cells, and the header has ${this.names.length}: a value with ${separator} in it needs quotes`;
-      return [{ line, problem }];
-    }
-    const fields: Record<string, string> = {};
-    for (const [index, { text, isBlank }] of cells.entries()) {
-      const name = this.columns[index];
-      // In a table with columns for text and for base64, each row fills one of them.
-      if (name !== undefined && (!isBlank || name.startsWith('value'))) fields[name] = text;
-    }
-    const { key = '', value, valueBase64 } = fields;
-    if (value !== undefined && valueBase64 !== undefined)
-      delete fields[valueBase64.trim() === '' ? 'valueBase64' : 'value'];
-    const problem = typographicQuotes(key.trim());
-    if (problem !== '') return [{ line, problem }];
-    const entry = readEntry(fields, line, this.encoding);
-    const number = fields['value']?.trim() ?? '';
-    if (!SHORTENED.test(number)) return [entry];
-    return [entry, { line, note: `${number} looks like a number that a spreadsheet has shortened` }];
-  }
-
-  private isText(index: number): boolean {
-    return ['key', 'value'].includes(this.columns[index] ?? '');
-  }
+  const { key = '', value, valueBase64 } = fields;
+  if (value !== undefined && valueBase64 !== undefined)
+    delete fields[valueBase64.trim() === '' ? 'valueBase64' : 'value'];
+  const problem = typographicQuotes(key.trim());
+  if (problem !== '') return [{ line, problem }];
+  const entry = readEntry(fields, line, encoding);
+  const number = fields['value']?.trim() ?? '';
+  if (!SHORTENED.test(number)) return [entry];
+  return [entry, { line, note: `${number} looks like a number that a spreadsheet has shortened` }];
 }
 
 function nameOf(cell: string): string {

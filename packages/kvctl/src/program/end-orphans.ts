@@ -1,5 +1,5 @@
 /**
- * The program that orphan-guard.ts runs when kvctl was killed: it ends all processes of the program that
+ * The program that program.ts runs when kvctl was killed: it ends all processes of the program that
  * kvctl ran.
  */
 import { Offspring } from './offspring.js';

@@ -1,7 +1,11 @@
-/** Finds and ends all processes of a program that kvctl runs: the program, what it started, and so on. */
+/**
+ * Finds and ends all processes of a program that kvctl runs: the program, what it started, and so on. Reads /proc or runs
+ * ps, which needs no native add-on.
+ */
+import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
+import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { descendants, processes } from './process-table.js';
 
 /** The environment variable with the marks of every kvctl above a process. */
 const VARIABLE = 'KVD_RUN_BY';
@@ -86,4 +90,81 @@ function send(pid: number, signal: NodeJS.Signals): void {
   } catch {
     // The process has ended, or belongs to another user. end() goes on waiting for it.
   }
+}
+
+interface Process {
+  readonly pid: number;
+  readonly parent: number;
+  /** 0 when unknown. */
+  readonly session: number;
+  /** True when the mark is in its environment. */
+  readonly isMarked: boolean;
+}
+
+/** Returns all running processes, without zombies. */
+function processes(mark: string): Process[] {
+  if (process.platform !== 'linux') return fromPs();
+  return readdirSync('/proc')
+    .map(Number)
+    .filter((pid) => pid > 0)
+    .flatMap((pid) => {
+      const [state = 'X', parent, , session] = statOf(pid);
+      if (state === 'Z' || state === 'X') return [];
+      return {
+        pid,
+        parent: Number(parent),
+        session: Number(session),
+        isMarked: readProc(pid, 'environ').includes(mark),
+      };
+    });
+}
+
+/**
+ * Returns the processes of `known` and all their descendants. When a parent ends, its children get another
+ * parent. The mark finds them: every process passes it on in its environment.
+ */
+function descendants(all: readonly Process[], known: ReadonlySet<number>): Process[] {
+  const found = new Map(
+    all.filter(({ pid, isMarked }) => isMarked || known.has(pid)).map((each) => [each.pid, each]),
+  );
+  for (let before = -1; found.size > before; ) {
+    before = found.size;
+    for (const each of all) if (found.has(each.parent)) found.set(each.pid, each);
+  }
+  return [...found.values()];
+}
+
+/** True when Ctrl-C at the terminal reaches this process and the program that it runs. */
+export function isInForeground(): boolean {
+  if (process.platform !== 'linux') return process.stdin.isTTY || process.stderr.isTTY;
+  const [, , group, , , foreground] = statOf(process.pid);
+  return group === foreground;
+}
+
+/**
+ * Returns the state, parent, group, session, terminal, the terminal's foreground group, and so on. Number 19 is the start
+ * time in ticks since boot. Empty: the process is gone. (proc(5))
+ */
+export function statOf(pid: number): string[] {
+  const stat = readProc(pid, 'stat');
+  // The name of the program, which comes before them, may contain blanks and brackets.
+  return stat === '' ? [] : stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+}
+
+/** Empty when the process is gone, or belongs to another user and may not be read. */
+function readProc(pid: number, file: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/${file}`, 'latin1');
+  } catch {
+    return '';
+  }
+}
+
+function fromPs(): Process[] {
+  const text = execFileSync('ps', ['-A', '-o', 'pid=,ppid=,stat='], { encoding: 'utf8' });
+  return text.split('\n').flatMap((line) => {
+    const [pid, parent, state = 'Z'] = line.trim().split(/\s+/);
+    if (state.startsWith('Z')) return [];
+    return [{ pid: Number(pid), parent: Number(parent), session: 0, isMarked: false }];
+  });
 }

@@ -3,12 +3,11 @@
  * writes to kvctl's own stdout and stderr.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { once } from 'node:events';
+import { fileURLToPath } from 'node:url';
 import type { Output } from '../io/output.js';
-import { exitCodeOfSignal, type Stop, type StopSignal } from '../stop.js';
-import { Offspring } from './offspring.js';
-import { OrphanGuard } from './orphan-guard.js';
-import { isInForeground } from './process-table.js';
+import { exitCodeOfSignal, type Stop, type StopSignal, until } from '../stop.js';
+import { isInForeground, Offspring } from './offspring.js';
 
 /** The exit codes of a shell when a program does not exist, and when it cannot be run. */
 const NOT_FOUND = 127;
@@ -17,6 +16,7 @@ const WHY_NOT: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such program',
   EACCES: 'it is not executable',
 };
+
 /** Time from SIGTERM to SIGKILL when kvctl is told to end. */
 const END_MS = 10_000;
 /** Time from SIGTERM to SIGKILL when the program has lost its permit. */
@@ -62,7 +62,7 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
   // A program that changed its user cannot be signalled.
   child.on('error', () => undefined);
   offspring.began(pid);
-  const guard = permit === undefined ? null : new OrphanGuard(offspring.mark, pid, graceMs(permit));
+  const dismissGuard = permit && guardOrphans(offspring.mark, pid, permit);
   let isTold = false;
   const onSignal = (name: StopSignal): void => {
     // The terminal has sent it to the program, too.
@@ -85,7 +85,7 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
   await offspring.ending;
   leaveStop();
   permit?.signal.removeEventListener('abort', onLost);
-  guard?.dismiss();
+  dismissGuard?.();
   return exitCode;
 }
 
@@ -94,30 +94,40 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
  * session of its own was meant to stay.
  */
 async function endRest(offspring: Offspring, file: string, out: Output): Promise<void> {
-  const settledMs = performance.now() + SETTLE_MS;
-  let left = offspring.alive(true);
-  while (left.length > 0 && performance.now() < settledMs) {
-    await sleep(SETTLE_MS / 10);
-    left = offspring.alive(true);
-  }
-  if (left.length === 0) return;
+  let left: number[] = [];
+  if (await until(SETTLE_MS, () => (left = offspring.alive(true)).length === 0, SETTLE_MS / 10)) return;
   out.note(`kvctl: ${file} has ended; its background processes are ended, too (process ${left.join(', ')})`);
   await offspring.end(END_MS, { sparesDaemons: true });
 }
 
-/**
- * Time from SIGTERM to SIGKILL when kvctl was killed. Nobody renews the permit then, so all must be over
- * before it ends.
- */
-function graceMs({ ttlMs }: Permit): number {
-  return Math.min(KILL_MS, ttlMs / 2);
+async function whyNot(child: ChildProcess, file: string, out: Output): Promise<number> {
+  const [{ code, message }] = await once(child, 'error');
+  out.note(`kvctl: cannot run ${file}: ${WHY_NOT[code] ?? message}`);
+  return code === 'ENOENT' ? NOT_FOUND : NOT_RUNNABLE;
 }
 
-function whyNot(child: ChildProcess, file: string, out: Output): Promise<number> {
-  return new Promise((resolve) => {
-    child.on('error', (error: NodeJS.ErrnoException) => {
-      out.note(`kvctl: cannot run ${file}: ${WHY_NOT[error.code ?? ''] ?? error.message}`);
-      resolve(error.code === 'ENOENT' ? NOT_FOUND : NOT_RUNNABLE);
-    });
+/**
+ * Ends the program when kvctl was killed (kill -9) and cannot do it. A shell waits on a pipe from kvctl, which closes
+ * without a word when kvctl is gone. The shell has a session of its own, so that Ctrl-C does not end it. Returns what
+ * dismisses it.
+ */
+function guardOrphans(mark: string, pid: number, { ttlMs }: Permit): () => void {
+  // Nobody renews the permit then, so all must be over before it ends.
+  const graceMs = Math.min(KILL_MS, ttlMs / 2);
+  const argv = [
+    process.execPath,
+    fileURLToPath(new URL('./end-orphans.js', import.meta.url)),
+    mark,
+    String(pid),
+    String(graceMs),
+  ];
+  const shell = spawn('/bin/sh', ['-c', 'read -r word || exec "$@"', 'sh', ...argv], {
+    detached: true,
+    stdio: ['pipe', 'ignore', 'ignore'],
   });
+  // Without a shell the program runs unguarded.
+  shell.on('error', () => undefined);
+  shell.stdin?.on('error', () => undefined);
+  shell.unref();
+  return () => shell.stdin?.end('done\n');
 }

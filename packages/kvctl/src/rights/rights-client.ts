@@ -1,36 +1,65 @@
-/** Asks a cluster about its tokens, and changes them, over HTTP. */
-import { TOKEN_PREFIX } from '@kvd/protocol';
+/**
+ * Asks a cluster about its tokens, and changes them: over HTTP, or as the owner of a replica's machine (tokens.ts
+ * in @kvd/protocol).
+ */
+import {
+  type JsonFields,
+  OWNER_REQUEST_FILE,
+  type OwnerAnswer,
+  type OwnerRequest,
+  TOKEN_PREFIX,
+  tokenHeaders,
+  type TokenId,
+} from '@kvd/protocol';
 import { randomBytes, randomUUID } from 'node:crypto';
-import { askCluster } from '../ask-cluster.js';
-import { parseObject } from '../http.js';
-import type { Reach } from '../replicas.js';
+import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { reasonOf, refused, unavailable, usage } from '../errors.js';
+import { fieldsIn, parseObject } from '../http.js';
+import { askCluster, type Reach } from '../replicas.js';
+import { until } from '../stop.js';
 
 export function newToken(): string {
   return `${TOKEN_PREFIX}${randomBytes(32).toString('base64url')}`;
 }
 
 /** A repeated change is done once, because all attempts have the same idempotency key. */
-export function changeRights(reach: Reach, body: unknown): Promise<Readonly<Record<string, unknown>>> {
-  return askAny(reach, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
+export function changeRights(reach: Reach, body: unknown): Promise<JsonFields> {
+  return askCluster(reach, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
 }
 
 /** With `list`, to an admin, also which tokens there are. `token`: another one than kvctl shows. */
-export function askRights(
-  reach: Reach,
-  list = false,
-  token = '',
-): Promise<Readonly<Record<string, unknown>>> {
-  const headers = token === '' ? {} : { authorization: `Bearer ${token}` };
-  return askAny(reach, 'GET', list ? '/v1/auth?tokens=true' : '/v1/auth', undefined, headers);
+export function askRights(reach: Reach, list = false, token = ''): Promise<JsonFields> {
+  return askCluster(
+    reach,
+    parseObject,
+    'GET',
+    list ? '/v1/auth?tokens=true' : '/v1/auth',
+    undefined,
+    tokenHeaders(token),
+  );
 }
 
-/** Asks for a JSON object. @throws KvdError, CliError unavailable */
-export function askAny(
-  reach: Reach,
-  method: 'GET' | 'POST',
-  target: string,
-  body?: unknown,
-  headers: Readonly<Record<string, string>> = {},
-): Promise<Readonly<Record<string, unknown>>> {
-  return askCluster(reach, parseObject, method, target, body, headers);
+/**
+ * Gives the token `admin` another secret, through the data directory of a replica that runs on this machine.
+ * @throws CliError usage, refused, unavailable
+ */
+export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs: number): Promise<void> {
+  const file = path.join(dataDirectory, OWNER_REQUEST_FILE);
+  try {
+    const { uid, gid } = statSync(path.join(dataDirectory, 'identity.json'));
+    writeFileSync(file, JSON.stringify({ id } satisfies OwnerRequest), { mode: 0o600 });
+    // kvd may run as another user than root.
+    if (process.getuid?.() === 0) chownSync(file, uid, gid);
+  } catch (error) {
+    throw usage(`${dataDirectory} is not the data directory of a replica: ${reasonOf(error)}`);
+  }
+  // kvd writes its answer into the file. Until it is whole, it has no fields.
+  const answer = (): Partial<OwnerAnswer> => fieldsIn(readFileSync(file, 'utf8'));
+  await until(timeoutMs, () => answer().refused !== undefined);
+  const reason = answer().refused;
+  rmSync(file, { force: true });
+  if (reason === undefined)
+    throw unavailable('no answer: a replica has to run on this directory, and its cluster needs a leader');
+  if (reason !== '') throw refused(reason);
 }

@@ -1,153 +1,351 @@
-/** Parses the operations of scripts and of the shell. executor.ts runs them. Pure. */
-import { type Bytes, KvdError } from '@kvd/client';
-import { parseInt64, type TxnParts } from '@kvd/protocol';
-import { CliError } from '../errors.js';
-import { type Encoding, parseBytes } from '../io/bytes.js';
+/**
+ * The operations of scripts and of the shell. Each has one row, with its words and what it does, so a line means the same
+ * in either. Never prints and never exits.
+ */
+import {
+  type Bytes,
+  compare,
+  type KvdClient,
+  KvdError,
+  op,
+  type PutOptions,
+  type WatchEvent,
+} from '@kvd/client';
+import { bytesField, type JsonFields, parseInt64, type TxnParts } from '@kvd/protocol';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { wholeNumber } from '../cli/option-kinds.js';
+import { type Context, defined } from '../context.js';
+import { CliError, usage } from '../errors.js';
+import { type Encoding, parseBytes, plural, printable } from '../io/bytes.js';
+import { eventFields, eventText, txnFields, txnText } from '../io/entries.js';
 import { parseTxnText } from './txn-text.js';
-import { readWords } from './words.js';
+import { readWords, type Word } from './words.js';
 
-/** Keys and values are the typed text, or the bytes that it stands for with --hex or --base64. */
-export type ScriptOperation =
-  | { readonly op: 'PUT'; readonly key: Bytes; readonly value: Bytes }
-  | { readonly op: 'GET'; readonly key: Bytes }
-  | { readonly op: 'DELETE'; readonly key: Bytes }
-  | { readonly op: 'SCAN'; readonly prefix: Bytes }
-  /** `old` is null for CAS key NONE new. */
-  | { readonly op: 'CAS'; readonly key: Bytes; readonly old: Bytes | null; readonly value: Bytes }
-  | { readonly op: 'ADD'; readonly key: Bytes; readonly delta: bigint }
-  | { readonly op: 'TXN'; readonly parts: TxnParts }
-  | { readonly op: 'WATCH'; readonly prefix: Bytes; readonly count: number }
-  | { readonly op: 'SLEEP'; readonly ms: number }
-  /** `value` is null for EXPECT NONE. */
-  | { readonly op: 'EXPECT'; readonly value: Bytes | null };
+const SLEEP_MS_MAX = 3_600_000;
+/** Limit for one WATCH, whose result is a line held in memory. `kvctl watch` has no such limit. */
+const WATCH_EVENTS_MAX = 10_000;
+
+/** Limit for one SCAN, whose result is a line held in memory. `kvctl scan` has no such limit. */
+const SCAN_ENTRIES_MAX = 10_000;
+
+/** Matches TXN with JSON, which must keep its quotes and is not split into words. */
+const TXN_LINE = /^\s*txn\s+(\{.*)$/is;
 
 /** Words that are no operation. `message` says why. */
 export class OperationError extends Error {
   override name = 'OperationError';
 }
 
-/** The usage of every operation, in the order of HELP. */
-export const OPERATIONS: readonly { readonly usage: string; readonly about: string }[] = [
-  { usage: 'PUT key value', about: 'store a value' },
-  { usage: 'GET key', about: 'read a value' },
-  { usage: 'DELETE key', about: 'delete a key (also DEL)' },
-  { usage: 'SCAN [prefix]', about: 'list the keys that begin with prefix, with their values' },
-  { usage: 'CAS key old new', about: 'store new if the value is old (NONE: if there is no such key)' },
-  { usage: 'ADD key number', about: 'add to the number that is the value' },
-  { usage: 'TXN {"if":[…],…}', about: 'run a transaction in JSON, which takes the rest of the line' },
-  {
-    usage: 'WATCH prefix [n]',
-    about: 'wait for n events [1] of keys that begin with prefix, since the last WATCH',
-  },
-  {
-    usage: 'EXPECT value',
-    about: "check that the last GET found this value; NONE: no key ('NONE' in quotes is a value)",
-  },
-  { usage: 'SLEEP ms', about: 'wait for so many milliseconds' },
-];
+/** Reads a word of an operation. A word that was left out is empty. `isNone`: it is NONE, without quotes. */
+type Operand<T> = (word: string, how: { op: string; encoding: Encoding; isNone: boolean }) => T;
 
-const SLEEP_MS_MAX = 3_600_000;
-/** Limit for one WATCH, whose result is a line held in memory. `kvctl watch` has no such limit. */
-const WATCH_EVENTS_MAX = 10_000;
-/** Matches TXN with JSON, which must keep its quotes and is not split into words. */
-const TXN_LINE = /^\s*txn\s+(\{.*)$/is;
+/** The typed text, or the bytes that it stands for with --hex or --base64. */
+const bytes: Operand<Bytes> = (word, { encoding }) =>
+  encoding === 'text' ? word : parseBytes(word, encoding);
+const bytesOrNone: Operand<Bytes | null> = (word, how) => (how.isNone ? null : bytes(word, how));
+const int64: Operand<bigint> = (word, { op }) => {
+  const number = parseInt64(word);
+  if (number === null) throw usage(`${op}: '${word}' is not a whole number of 64 bits`);
+  return number;
+};
+const transaction: Operand<TxnParts> = (word, { op, encoding }) => {
+  try {
+    return parseTxnText(word, encoding);
+  } catch (error) {
+    throw error instanceof KvdError || error instanceof CliError ? usage(`${op}: ${error.message}`) : error;
+  }
+};
+
+/** The result of an operation. */
+interface Done {
+  /** The fields of its line, without line and ms. */
+  readonly json: JsonFields;
+  /** For people. May be empty. */
+  readonly text: string;
+  /** What EXPECT or CAS found to be different, else empty. */
+  readonly mismatch: string;
+}
+
+const done = (json: JsonFields, text: string, mismatch = ''): Done => ({ json, text, mismatch });
+
+interface Operation<A = JsonFields> {
+  /** The operands as HELP shows them. Those in brackets may be left out. */
+  readonly words: string;
+  readonly about: string;
+  readonly has: { readonly [N in keyof A]: Operand<A[N]> };
+  readonly run: (operands: A, executor: Executor) => Promise<Done>;
+}
+
+const operation = <A>(row: Operation<A>): Operation => row as unknown as Operation;
+
+/** In the order of HELP. */
+export const OPERATIONS = new Map<string, Operation>(
+  Object.entries({
+    PUT: operation({
+      words: 'key value',
+      about: 'store a value',
+      has: { key: bytes, value: bytes },
+      run: async ({ key, value }, { client, writing }) => {
+        const { revision } = await client.put(key, value, writing);
+        return done({ revision }, `revision ${revision}`);
+      },
+    }),
+    GET: operation({
+      words: 'key',
+      about: 'read a value',
+      has: { key: bytes },
+      run: async ({ key }, executor) => {
+        executor.lastGet = 'the GET before it failed';
+        const value = (await executor.client.get(key, executor.reading))?.value ?? null;
+        executor.lastGet = value;
+        return value === null
+          ? done({ value }, '(absent)')
+          : done(bytesField('value', value), printable(value));
+      },
+    }),
+    DELETE: operation({
+      words: 'key',
+      about: 'delete a key (also DEL)',
+      has: { key: bytes },
+      run: async ({ key }, { client, writing }) => {
+        const result = await client.delete(key, writing);
+        return done(
+          { ...result },
+          result.deleted === 0 ? 'was absent' : `deleted, revision ${result.revision}`,
+        );
+      },
+    }),
+    SCAN: operation({
+      words: '[prefix]',
+      about: 'list the keys that begin with prefix, with their values',
+      has: { prefix: bytes },
+      run: async ({ prefix }, { client, reading }) => {
+        const found = await client.list({ prefix, limit: SCAN_ENTRIES_MAX, ...reading });
+        const entries = found.map(({ keyBytes, value }) => ({
+          ...bytesField('key', keyBytes),
+          ...bytesField('value', value),
+        }));
+        const lines = found.map(({ keyBytes, value }) => `\n  ${printable(keyBytes)}\t${printable(value)}`);
+        return done({ count: found.length, entries }, `${found.length} entries${lines.join('')}`);
+      },
+    }),
+    CAS: operation({
+      words: 'key old new',
+      about: 'store new if the value is old (NONE: if there is no such key)',
+      has: { key: bytes, old: bytesOrNone, value: bytes },
+      run: async ({ key, old, value }, { client, reading, writing }) => {
+        const condition = old === null ? compare.absent(key) : compare.value(key, '=', old);
+        const { revision, succeeded: swapped } = await client
+          .txn()
+          .if(condition)
+          .then(op.put(key, value))
+          .commit(writing);
+        if (swapped) return done({ swapped, revision }, `revision ${revision}`);
+        // Reads the value for the message. The transaction does not return it, because values may be larger than
+        // its result. By now it may have changed.
+        const found = await client.get(key, reading);
+        const mismatch = `${typeof key === 'string' ? key : printable(key)} is not ${shown(old)} but ${shown(found?.value)}`;
+        return done({ swapped, revision }, `not swapped: ${mismatch}`, mismatch);
+      },
+    }),
+    ADD: operation({
+      words: 'key number',
+      about: 'add to the number that is the value',
+      has: { key: bytes, delta: int64 },
+      run: async ({ key, delta }, { client, writing }) => {
+        const { revision, value } = await client.add(key, delta, writing);
+        return done({ revision, value: value.toString() }, `${value}, revision ${revision}`);
+      },
+    }),
+    TXN: operation({
+      words: '{"if":[…],…}',
+      about: 'run a transaction in JSON, which takes the rest of the line',
+      has: { parts: transaction },
+      run: async ({ parts }, { client, writing }) => {
+        const result = await client.transact(parts, writing);
+        return done(txnFields(result), txnText(result));
+      },
+    }),
+    WATCH: operation<{ prefix: Bytes; count: number }>({
+      words: 'prefix [n]',
+      about: 'wait for n events [1] of keys that begin with prefix, since the last WATCH',
+      has: { prefix: bytes, count: (word) => wholeNumber('WATCH', word || '1', 1, WATCH_EVENTS_MAX) },
+      run: async ({ prefix, count }, executor) => {
+        const events = await executor.nextEvents(prefix, count);
+        const lines = events.map((event) => `\n  ${event.modRevision}\t${eventText(event)}`);
+        return done(
+          { count: events.length, events: events.map(eventFields) },
+          `${plural(events.length, 'event')}${lines.join('')}`,
+        );
+      },
+    }),
+    EXPECT: operation({
+      words: 'value',
+      about: "check that the last GET found this value; NONE: no key ('NONE' in quotes is a value)",
+      has: { value: bytesOrNone },
+      run: async ({ value }, { lastGet: last }) => {
+        const wanted = typedField('value', value ?? 'NONE');
+        if (typeof last === 'string') return done({ ...wanted, ok: false }, last, last);
+        const isLast = (typed: Bytes | null): boolean =>
+          typed === null || last === null ? typed === last : Buffer.from(typed).equals(last);
+        if (isLast(value)) return done({ ...wanted, ok: true }, 'as expected');
+        // In quotes, '\n' is two characters, as in a shell.
+        const hint =
+          typeof value === 'string' && isLast(value.replaceAll('\\n', '\n'))
+            ? `; a line end is written $'\\n'`
+            : '';
+        const mismatch = `expected ${shown(value)}, found ${shown(last)}${hint}`;
+        return done(
+          { ...wanted, ok: false, ...(last === null ? { found: null } : bytesField('found', last)) },
+          mismatch,
+          mismatch,
+        );
+      },
+    }),
+    SLEEP: operation<{ ms: number }>({
+      words: 'ms',
+      about: 'wait for so many milliseconds',
+      has: { ms: (word) => wholeNumber('SLEEP', word, 0, SLEEP_MS_MAX) },
+      run: ({ ms }, { reading }) => sleep(ms, done({}, ''), reading),
+    }),
+  }),
+);
+
+/** The name of an operation, and its operands by the names in its row. */
+export type ScriptOperation = {
+  readonly op: string;
+  readonly key?: Bytes;
+  readonly prefix?: Bytes;
+} & JsonFields;
 
 /** Parses a line. Null for a blank line or a comment. @throws OperationError, WordsError */
 export function parseLine(line: string, encoding: Encoding = 'text'): ScriptOperation | null {
   const [, json] = TXN_LINE.exec(line) ?? [];
-  if (json !== undefined) return parseTxn(json, encoding);
+  if (json !== undefined) return parseOperation(['TXN', json], encoding);
   const words = readWords(line);
   if (words.length === 0) return null;
   return parseOperation(
     words.map(({ text }) => text),
-    (index) => words[index]?.text === 'NONE' && !words[index].isQuoted,
     encoding,
+    words,
   );
 }
 
-/**
- * Parses the words of a line. `isNone` says whether a word is NONE, and not the quoted value 'NONE'.
- *
- * @throws OperationError saying what is wrong
- */
+/** @param typed says which words were quoted @throws OperationError saying what is wrong */
 export function parseOperation(
-  words: readonly string[],
-  isNone = (index: number): boolean => words[index] === 'NONE',
+  [name = '', ...given]: readonly string[],
   encoding: Encoding = 'text',
+  typed: readonly Word[] = [],
 ): ScriptOperation {
-  const [name = '', ...rest] = words;
-  const bytes = (word: string): Bytes => (encoding === 'text' ? word : decoded(word, encoding));
-  const [first = '', second = '', third = ''] = rest;
-  switch (name.toUpperCase()) {
-    case 'PUT':
-      checkCount(rest, 2, 2, 'PUT key value');
-      return { op: 'PUT', key: bytes(first), value: bytes(second) };
-    case 'GET':
-      checkCount(rest, 1, 1, 'GET key');
-      return { op: 'GET', key: bytes(first) };
-    case 'DELETE':
-    case 'DEL':
-      checkCount(rest, 1, 1, 'DELETE key');
-      return { op: 'DELETE', key: bytes(first) };
-    case 'SCAN':
-      checkCount(rest, 0, 1, 'SCAN [prefix]');
-      return { op: 'SCAN', prefix: bytes(first) };
-    case 'CAS':
-      checkCount(rest, 3, 3, 'CAS key old new');
-      return { op: 'CAS', key: bytes(first), old: isNone(2) ? null : bytes(second), value: bytes(third) };
-    case 'ADD': {
-      checkCount(rest, 2, 2, 'ADD key number');
-      const delta = parseInt64(second);
-      if (delta === null) throw new OperationError(`ADD: '${second}' is not a whole number of 64 bits`);
-      return { op: 'ADD', key: bytes(first), delta };
-    }
-    case 'TXN':
-      checkCount(rest, 1, 1, 'TXN {"if":[…],"then":[…],"else":[…]}');
-      return parseTxn(first, encoding);
-    case 'WATCH':
-      checkCount(rest, 1, 2, 'WATCH prefix [n]');
-      return {
-        op: 'WATCH',
-        prefix: bytes(first),
-        count: wholeNumber('WATCH', second || '1', 1, WATCH_EVENTS_MAX),
-      };
-    case 'EXPECT':
-      checkCount(rest, 1, 1, 'EXPECT value');
-      return { op: 'EXPECT', value: isNone(1) ? null : bytes(first) };
-    case 'SLEEP':
-      checkCount(rest, 1, 1, 'SLEEP ms');
-      return { op: 'SLEEP', ms: wholeNumber('SLEEP', first, 0, SLEEP_MS_MAX) };
-    default:
-      throw new OperationError(`unknown operation '${name}'`);
+  const op = name.toUpperCase().replace(/^DEL$/, 'DELETE');
+  const row = OPERATIONS.get(op);
+  if (row === undefined) throw new OperationError(`unknown operation '${name}'`);
+  const words = row.words.split(' ');
+  const isFew = given.length < words.filter((word) => !word.startsWith('[')).length;
+  if (isFew || given.length > words.length) {
+    const form = op === 'TXN' ? '{"if":[…],"then":[…],"else":[…]}' : row.words;
+    throw new OperationError(`too ${isFew ? 'few' : 'many'} words; write it like this: ${op} ${form}`);
   }
-}
-
-/** @throws OperationError when the word is not valid in `encoding` */
-function decoded(word: string, encoding: Encoding): Uint8Array {
   try {
-    return parseBytes(word, encoding);
+    const operands = Object.entries(row.has).map(([field, read], index) => {
+      const word = given[index] ?? '';
+      return [field, read(word, { op, encoding, isNone: word === 'NONE' && !typed[index + 1]?.isQuoted })];
+    });
+    return { op, ...Object.fromEntries(operands) };
   } catch (error) {
     throw error instanceof CliError ? new OperationError(error.message) : error;
   }
 }
 
-function parseTxn(json: string, encoding: Encoding): ScriptOperation {
-  try {
-    return { op: 'TXN', parts: parseTxnText(json, encoding) };
-  } catch (error) {
-    if (error instanceof KvdError || error instanceof CliError)
-      throw new OperationError(`TXN: ${error.message}`);
-    throw error;
+/** The fields that begin the line of an operation, whether it was done or failed. */
+export function headOf({ op, key, prefix }: ScriptOperation): JsonFields {
+  return {
+    op,
+    ...(key !== undefined && typedField('key', key)),
+    ...(prefix !== undefined && typedField('prefix', prefix)),
+  };
+}
+
+/** Formats an operation on one line. Words are decoded when they were typed as hex or base64. */
+export function operationText({ op, ...operands }: ScriptOperation): string {
+  if (op === 'TXN') return op;
+  const words = Object.values(operands).map((typed) =>
+    printable(typed instanceof Uint8Array ? typed : Buffer.from(String((typed as string | null) ?? 'NONE'))),
+  );
+  const line = [op, ...words].join(' ');
+  return op === 'SCAN' ? line.trimEnd() : line;
+}
+
+/** Runs one operation at a time, and remembers what the next ones need. */
+export class Executor {
+  /** The value that the last GET found, or why there is none to compare. */
+  lastGet: Uint8Array | null | string = 'there was no GET before it';
+  /** The options of the operation under way. */
+  reading: { readonly signal?: AbortSignal } = {};
+  /** WATCH has shown or skipped all revisions up to this one. */
+  private watched: number | undefined;
+
+  /** `timeoutMs` is the time in which WATCH must have its events. */
+  constructor(
+    readonly client: KvdClient,
+    private readonly options: Pick<Context, 'timeoutMs' | 'note'>,
+  ) {}
+
+  get writing(): PutOptions {
+    return { ...this.reading, ...this.options.note };
+  }
+
+  /** From the first call on, WATCH sees all changes, including those of this executor. */
+  async begin(signal?: AbortSignal): Promise<number> {
+    return (this.watched ??= await this.client.revision(defined({ signal })));
+  }
+
+  /** Runs an operation. Only one may run at a time. @throws KvdError when it fails */
+  async execute(asked: ScriptOperation, signal?: AbortSignal): Promise<Done> {
+    this.reading = defined({ signal });
+    const result = await (OPERATIONS.get(asked.op) as Operation).run(asked, this);
+    return { ...result, json: { ...headOf(asked), ...result.json } };
+  }
+
+  /** The next WATCH begins after the revision of the last event, so other events of that revision are skipped. */
+  async nextEvents(prefix: Bytes, count: number): Promise<WatchEvent[]> {
+    const { signal } = this.reading;
+    const { timeoutMs } = this.options;
+    const late = AbortSignal.timeout(timeoutMs);
+    const events: WatchEvent[] = [];
+    const after = await this.begin(signal);
+    const watch = this.client.watch({
+      prefix,
+      fromRevision: after + 1,
+      signal: signal ? AbortSignal.any([signal, late]) : late,
+    });
+    try {
+      for await (const event of watch) if (events.push(event) === count) break;
+    } catch (error) {
+      if (!late.aborted || signal?.aborted) throw error;
+      throw new KvdError(
+        'KVD_TIMEOUT',
+        `${events.length} of ${count} events under ${shown(prefix)} within ${timeoutMs} ms`,
+      );
+    }
+    if (signal?.aborted) throw new KvdError('KVD_CLOSED', 'the watch was aborted');
+    this.watched = events.at(-1)?.modRevision ?? after;
+    return events;
   }
 }
 
-function wholeNumber(name: string, text: string, min: number, max: number): number {
-  const number = /^\d+$/.test(text) ? Number(text) : Number.NaN;
-  if (number >= min && number <= max) return number;
-  throw new OperationError(`${name}: '${text}' is not a whole number from ${min} to ${max}`);
+/** Formats a key or a value as a JSON field: the typed text, or the bytes that it stood for. */
+function typedField(name: string, typed: Bytes): Readonly<Record<string, string>> {
+  return typeof typed === 'string' ? { [name]: typed } : bytesField(name, typed);
 }
 
-function checkCount(words: readonly string[], min: number, max: number, usage: string): void {
-  if (words.length >= min && words.length <= max) return;
-  throw new OperationError(`too ${words.length < min ? 'few' : 'many'} words; write it like this: ${usage}`);
+/** Formats a value with quotes, because a value may be the word NONE. */
+function shown(value: string | Uint8Array | null | undefined): string {
+  if (value === null || value === undefined) return 'no value';
+  return `'${printable(Buffer.from(value))}'`;
+}
+
+/** The time since `startMs`, in tenths of a ms. */
+export function since(startMs: number): number {
+  return Math.round((performance.now() - startMs) * 10) / 10;
 }

@@ -17,8 +17,6 @@ export class WordsError extends Error {
   }
 }
 
-/** Between double quotes a backslash escapes only these, as in a shell. */
-const ESCAPED_IN_QUOTES = '"\\$`';
 /** What a backslash and a character mean between $' and '. */
 const ESCAPES: Readonly<Record<string, string>> = {
   n: '\n',
@@ -28,8 +26,16 @@ const ESCAPES: Readonly<Record<string, string>> = {
   "'": "'",
   '"': '"',
 };
+
 /** Matches the quotes that word processors and web pages write for " and '. */
 const TYPOGRAPHIC_QUOTE = /[\u2018-\u201f]/;
+
+/**
+ * Matches a part of a word. Groups: what is between ', between ", between $' and ', after a backslash, or plain. Nothing
+ * matches at a quote that is not closed.
+ */
+const PART =
+  /'([^']*)'|"([^"\\]*(?:\\[^][^"\\]*)*)"|\$'([^'\\]*(?:\\[^][^'\\]*)*)'|\\([^])|([^\s'"\\$]+|\$(?!'))/y;
 
 export interface Word {
   readonly text: string;
@@ -90,56 +96,33 @@ function readJson(line: string, start: number): [text: string, next: number] | n
 function readWord(line: string, start: number): [text: string, next: number] {
   let word = '';
   let at = start;
-  while (at < line.length && !/\s/.test(line.charAt(at))) {
+  while (/\S/.test(line.charAt(at))) {
     const c = line.charAt(at);
-    const isEscaping = c === '$' && line.charAt(at + 1) === "'";
-    if (c === "'" || c === '"' || isEscaping) {
-      const [text, next] = isEscaping ? readEscaped(line, at + 1) : readQuoted(line, at, c);
-      // A forgotten quote would swallow the next lines, up to any other quote.
-      if (text.includes('\n') && !isEscaping && (at > start || /\S/.test(line.charAt(next))))
-        throw notClosed(c, at);
-      word += text;
-      at = next;
-    } else if (c === '\\') {
-      if (at + 1 === line.length) throw new WordsError('a backslash at the end of the line escapes nothing');
-      word += line.charAt(at + 1);
-      at += 2;
-    } else {
-      word += c;
-      at++;
+    PART.lastIndex = at;
+    const [part, single, double, escaping, ...plain] = PART.exec(line) ?? [];
+    if (part === undefined) {
+      if (c === '\\') throw new WordsError('a backslash at the end of the line escapes nothing');
+      throw c === '$' ? notClosed("'", at + 1) : notClosed(c, at, c);
     }
+    // Between double quotes a backslash escapes only these, as in a shell.
+    const quoted = single ?? double?.replace(/\\(["\\$`])/g, '$1');
+    // A forgotten quote would swallow the next lines, up to any other quote.
+    if (quoted?.includes('\n') && (at > start || /\S/.test(line.charAt(at + part.length))))
+      throw notClosed(c, at);
+    word += quoted ?? (escaping === undefined ? plain.join('') : unescaped(escaping, at + 2));
+    at += part.length;
   }
   return [word, at];
 }
 
-function readQuoted(line: string, open: number, quote: string): [text: string, next: number] {
-  let text = '';
-  for (let at = open + 1; at < line.length; at++) {
-    const c = line.charAt(at);
-    if (c === quote) return [text, at + 1];
-    const isEscape = quote === '"' && c === '\\' && at + 1 < line.length;
-    if (isEscape && ESCAPED_IN_QUOTES.includes(line.charAt(at + 1))) at++;
-    text += line.charAt(at);
-  }
-  throw notClosed(quote, open, quote);
-}
-
-/** `open` is the index of the quote after $. */
-function readEscaped(line: string, open: number): [text: string, next: number] {
-  let text = '';
-  for (let at = open + 1; at < line.length; at++) {
-    const c = line.charAt(at);
-    if (c === "'") return [text, at + 1];
-    if (c !== '\\') {
-      text += c;
-      continue;
-    }
-    const escaped = ESCAPES[line.charAt(++at)];
-    if (escaped === undefined)
-      throw new WordsError(`\\${line.charAt(at)} in column ${at} is none of \\n \\r \\t \\\\ \\' \\"`);
-    text += escaped;
-  }
-  throw notClosed("'", open);
+/** Reads what is between $' and '. `start` is its index in the line. */
+function unescaped(text: string, start: number): string {
+  return text.replace(/\\([^])/g, (_, c: string, offset: number) => {
+    const meant = ESCAPES[c];
+    if (meant === undefined)
+      throw new WordsError(`\\${c} in column ${start + offset + 1} is none of \\n \\r \\t \\\\ \\' \\"`);
+    return meant;
+  });
 }
 
 function notClosed(quote: string, at: number, openQuote?: string): WordsError {

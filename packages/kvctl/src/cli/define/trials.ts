@@ -1,4 +1,4 @@
-/** The commands that try a cluster, or judge what one did: chaos, drills, measurements, recorded histories. */
+/** The commands that try a cluster, or judge what one did: drills, measurements, recorded histories. */
 import { FORMATS } from '@kvd/checker/formats';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
 import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/trials';
@@ -15,11 +15,9 @@ import {
   secondsAsMs,
   text,
 } from '../option-kinds.js';
-import { REPLICA_ID_MAX } from '../peers.js';
 import { command, late, type Rows } from '../table.js';
-import { ASKS, AUTO, READS } from './globals.js';
+import { AUTO, READS } from './globals.js';
 
-const HOUR_MS = 3_600_000;
 const DAY_SECONDS = 86_400;
 const DAY_MS = 1_000 * DAY_SECONDS;
 const DURATION_MS_MIN = 100;
@@ -30,10 +28,8 @@ const KEYS_MAX = 10_000_000;
 const COUNT_MAX = 1_000_000_000;
 const WATCHERS_MAX = 100_000;
 
-const chaos = () => import('../../commands/chaos.js');
 const drills = () => import('../../commands/drill.js');
 
-const replica = (describe: string) => number(describe, 1, REPLICA_ID_MAX);
 const report = maybe('write an HTML page to this file');
 const seconds =
   (minMs: number, maxMs: number) =>
@@ -45,36 +41,6 @@ function timeLimitOf(given: string): number {
   if (value > 0 && value <= DAY_SECONDS) return value;
   throw usage(`--time-limit: '${given}' is not a number of seconds up to ${DAY_SECONDS}`);
 }
-
-export const CHAOS: Rows = {
-  'chaos show': command({
-    about: 'show the settings',
-    uses: ASKS,
-    isDefault: true,
-    has: { replica: replica('show those of this replica [all replicas]') },
-    run: late(chaos, 'chaosShow', 'replica'),
-  }),
-  'chaos set': command({
-    about: 'change settings of a replica',
-    uses: ASKS,
-    has: {
-      replica: replica('change this replica (required)'),
-      'fail-rate': fraction('fail with this probability at each try, 0 to 1'),
-      'interval-ms': number('try to fail every so many ms', 10, HOUR_MS),
-      'down-ms': number('keep a role down for this many ms', 1, HOUR_MS),
-      roles: maybe('choose which roles fail: a list of acceptor, learner, proposer'),
-      off: flag('stop the failures'),
-    },
-    more: 'Settings that are not given stay as they are.',
-    run: late(chaos, 'chaosSet'),
-  }),
-  'chaos campaign': command({
-    about: 'make a replica compete for leadership now',
-    uses: ASKS,
-    has: { replica: replica('choose the replica (required)') },
-    run: late(chaos, 'chaosCampaign', 'replica'),
-  }),
-};
 
 export const TRIALS: Rows = {
   'drill list': command({

@@ -1,18 +1,17 @@
 /**
- * Formats the plan of a recovery for people: which replicas are left, what is proven, what may be lost, what
- * is kept. Pure.
+ * Formats the plan of a recovery: which replicas are left, what is proven, what may be lost, what is kept. Programs rely on
+ * the fields of its JSON: add to them, change none. Pure.
  */
-import { operationId } from '@kvd/protocol';
-import type { DescribedCommand, PlannedSlot, RecoveryPlan } from '@kvd/store';
-import Table from 'cli-table3';
-import { printable } from '../io/bytes.js';
-import { countOf, timeOf } from './plan-json.js';
+import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
+import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/store';
+import { counted, printable } from '../io/bytes.js';
+import { timeOf } from '../io/entries.js';
+import { tableOf } from '../io/fitted-table.js';
 
 /** Longer lists are cut. -o json has all of them. */
 const COMMANDS_SHOWN = 5;
 const SLOTS_SHOWN = 50;
 const LOST_KEYS_SHOWN = 20;
-const STYLE = { head: [], border: [], compact: true };
 
 export function planText(plan: RecoveryPlan): string {
   const parts = [
@@ -83,9 +82,7 @@ function salvagedText(
     const shown = lostKeys.slice(0, LOST_KEYS_SHOWN).map(printable).join(' ');
     const more =
       lost > LOST_KEYS_SHOWN ? ` … and ${lost - LOST_KEYS_SHOWN} more; -o json lists up to 1000` : '';
-    lines.push(
-      `LOST, as far as it is known by name: ${lost} ${lost === 1 ? 'key' : 'keys'}: ${shown}${more}`,
-    );
+    lines.push(`LOST, as far as it is known by name: ${counted(lost, 'key')}: ${shown}${more}`);
   }
   lines.push(
     'MAY BE LOST: keys whose names are lost, too. Other keys may have an older value, or be back after they were deleted.',
@@ -111,38 +108,34 @@ function directoriesTable({ directories }: RecoveryPlan): string {
     'state hash',
     'directory',
   ];
-  const table = new Table({ head, style: STYLE });
-  for (const each of directories) {
-    const { replicaId, role, logDamage, promised, chosenThrough, accepted, state, directory } = each;
-    table.push([
-      String(replicaId ?? '?'),
-      role ?? 'no member',
-      logDamage === null ? 'ok' : 'DAMAGED',
-      promised,
-      String(chosenThrough),
-      String(accepted),
-      String(state?.appliedThrough ?? '-'),
-      String(state?.revision ?? '-'),
-      state?.stateHash ?? '-',
-      directory,
-    ]);
-  }
-  return table.toString();
+  const rows = directories.map(
+    ({ replicaId, role, logDamage, promised, chosenThrough, accepted, state, directory }) =>
+      [
+        replicaId ?? '?',
+        role ?? 'no member',
+        logDamage === null ? 'ok' : 'DAMAGED',
+        promised,
+        chosenThrough,
+        accepted,
+        state?.appliedThrough ?? '-',
+        state?.revision ?? '-',
+        state?.stateHash ?? '-',
+        directory,
+      ].map(String),
+  );
+  return tableOf(head, rows).toString();
 }
 
 function damages({ directories }: RecoveryPlan): string[] {
-  return directories.flatMap(({ directory, incarnation, logDamage, stateDamage, stateMended }) => [
-    `${directory}: incarnation ${incarnation ?? 'not known'}`,
-    ...(logDamage === null
-      ? []
-      : [`${directory}: its log is damaged and counts as lost, except for what can be read: ${logDamage}`]),
-    ...(stateDamage === null ? [] : [`${directory}: its state is damaged: ${stateDamage}`]),
-    ...(stateMended === null
-      ? []
-      : [
-          `${directory}: its state is damaged, but whole at the slot named here, without its history: ${stateMended}`,
-        ]),
-  ]);
+  return directories.flatMap(({ directory, incarnation, logDamage, stateDamage, stateMended }) =>
+    [
+      `incarnation ${incarnation ?? 'not known'}`,
+      logDamage && `its log is damaged and counts as lost, except for what can be read: ${logDamage}`,
+      stateDamage && `its state is damaged: ${stateDamage}`,
+      stateMended &&
+        `its state is damaged, but whole at the slot named here, without its history: ${stateMended}`,
+    ].flatMap((line) => (line ? `${directory}: ${line}` : [])),
+  );
 }
 
 function quorumText({ voters }: RecoveryPlan): string[] {
@@ -164,8 +157,7 @@ function chosenText({ knownThrough, provenThrough, knownWallMs, startFrom }: Rec
 function slotsTable({ slots }: RecoveryPlan): string[] {
   if (slots.length === 0) return ['no survivor has accepted anything above that slot'];
   const head = ['slot', 'verdict', 'kept', 'another value', 'ballot', 'held by', 'revisions', 'time', 'what'];
-  const table = new Table({ head, style: STYLE });
-  for (const planned of slots.slice(0, SLOTS_SHOWN)) table.push(slotCells(planned));
+  const table = tableOf(head, slots.slice(0, SLOTS_SHOWN).map(slotCells));
   const more = slots.length - SLOTS_SHOWN;
   return [table.toString(), ...(more > 0 ? [`… and ${more} more slots; -o json lists all`] : [])];
 }
@@ -181,7 +173,7 @@ function slotCells(planned: PlannedSlot): string[] {
     ballot ?? '-',
     ballot === null ? '-' : `${holders.join(',') || 'no voter'} (${quorum} choose)`,
     revisions === null ? '-' : revisions[0] === revisions[1] ? 'none' : `${revisions[0] + 1}-${revisions[1]}`,
-    timeOf(value?.wallMs ?? null) ?? '',
+    timeOf(value?.wallMs) ?? '',
     what,
   ];
 }
@@ -207,4 +199,83 @@ function recoveredText({ recovered, salvaged, nothingLost }: RecoveryPlan): stri
     `recovered: ${from}: revision ${revision}, state ${stateHash}, contents ${contentHash}`,
     `next: kvctl recover apply --data NEW --peers 1=HOST:PORT,…${flag} and the same directories`,
   ];
+}
+
+export function planJson(plan: RecoveryPlan): JsonFields {
+  const { clusterId, alpha, nothingLost, voters, knownThrough, provenThrough, startFrom, recovered } = plan;
+  return {
+    cluster: clusterId,
+    alpha,
+    nothingLost,
+    directories: plan.directories.map(directoryJson),
+    voters:
+      voters === null
+        ? null
+        : voters.members.map(({ replicaId, ...rest }) => ({ replica: replicaId, ...rest })),
+    quorum: voters?.quorum ?? null,
+    lost: voters?.lost ?? null,
+    knownThrough,
+    knownTime: timeOf(plan.knownWallMs),
+    provenThrough,
+    slots: plan.slots.map(slotJson),
+    mayBeMissing: rangeJson(plan.unseen),
+    outOfReach: rangeJson(plan.outOfReach),
+    safeThroughRevision: plan.safeThroughRevision,
+    startFrom: startFrom && { directory: startFrom.directory, replica: startFrom.replicaId },
+    recovered,
+    salvaged: salvagedJson(plan),
+  };
+}
+
+/** The number of slots in a range. Null when it has no end. */
+function countOf({ first, last }: SlotRange): number | null {
+  return last === null ? null : last - first + 1;
+}
+
+function rangeJson(range: SlotRange | null): JsonFields | null {
+  return range && { firstSlot: range.first, lastSlot: range.last, slots: countOf(range) };
+}
+
+function directoryJson(planned: PlannedDirectory): JsonFields {
+  const { directory, replicaId, state, ...rest } = planned;
+  const nothing = { appliedThrough: null, revision: null, stateHash: null, contentHash: null, keys: null };
+  return { directory, replica: replicaId, ...rest, ...(state ?? nothing) };
+}
+
+function salvagedJson({ salvaged }: RecoveryPlan): JsonFields | null {
+  if (salvaged === null) return null;
+  const { lostKeys, ...rest } = salvaged;
+  return { ...rest, lostKeys: lostKeys.map((key) => bytesField('key', key)) };
+}
+
+function slotJson(planned: PlannedSlot): JsonFields {
+  const { slot, verdict, kept, unseen, acknowledged, ballot, holders, quorum, lost, revisions, value } =
+    planned;
+  return {
+    slot,
+    verdict,
+    kept,
+    otherPossible: unseen,
+    acknowledgedPossible: acknowledged,
+    ballot,
+    holders,
+    quorum,
+    lost,
+    revisions: revisions && { after: revisions[0], through: revisions[1] },
+    value: value?.type ?? null,
+    time: timeOf(value?.wallMs),
+    commands: value?.commands.map(commandJson) ?? [],
+  };
+}
+
+function commandJson(command: DescribedCommand): JsonFields {
+  const { type, session, sequence, idempotencyKey, principal, keys } = command;
+  return {
+    type,
+    ...(session === 0 ? {} : { session }),
+    ...(sequence === 0 ? {} : { operation: operationId(session, sequence) }),
+    ...(idempotencyKey.length === 0 ? {} : bytesField('idempotencyKey', idempotencyKey)),
+    ...(principal === '' ? {} : { principal }),
+    keys: keys.map((key) => bytesField('key', key)),
+  };
 }

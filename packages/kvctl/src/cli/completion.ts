@@ -1,0 +1,115 @@
+/**
+ * Completes at TAB. Keys of the cluster are completed as a shell completes file names, in `kvctl shell` and in the user's own
+ * shell. `kvctl shell` completes operations and commands, too.
+ */
+import type { KvdClient, ScanOptions } from '@kvd/client';
+import { prefixEnd } from '@kvd/protocol';
+import { isUtf8 } from 'node:buffer';
+import { type Encoding, parseBytes } from '../io/bytes.js';
+import { OPERATIONS } from '../script/operations.js';
+import { splitWords, WordsError } from '../script/words.js';
+import { COMMAND_NAMES } from './commands.js';
+
+const COMPLETIONS_MAX = 50;
+const SLASH = 0x2f;
+/** Commands whose first operand is a key or a prefix. */
+const WITH_KEY = 'get put del delete scan count cas add watch log blame dump restore-keys'.split(' ');
+/** Options whose value is a key or a prefix. */
+const KEY_OPTIONS = ['--prefix', '--key', '--from', '--to'];
+const VALUE_OPTION =
+  /^(-[eo]|--(endpoints|output|timeout|consistency|principal|reason|limit|last|revision|from-revision|if-unchanged-since|lease|if-revision))$/;
+
+/** True when the next word is a key. `words` begins with the command. */
+export function isBeforeKey(words: readonly string[]): boolean {
+  const [command = '', ...rest] = words;
+  if (!WITH_KEY.includes(command.toLowerCase())) return false;
+  if (KEY_OPTIONS.includes(rest.at(-1) ?? '')) return true;
+  if (VALUE_OPTION.test(rest.at(-1) ?? '')) return false;
+  return rest.every((word, index) => word.startsWith('-') || VALUE_OPTION.test(rest[index - 1] ?? ''));
+}
+
+/**
+ * Returns the keys that begin as typed, each cut after the next slash, because a million keys may follow it.
+ * Keys are written in `encoding`. Keys with control characters cannot be typed and are left out.
+ *
+ * @throws CliError usage when `typed` is not valid in `encoding`
+ */
+export async function completeKeys(client: KvdClient, typed: string, encoding: Encoding): Promise<string[]> {
+  // In base64 the first characters depend on the bytes that follow.
+  if (encoding === 'base64') return [];
+  const prefix = parseBytes(typed, encoding);
+  const found: string[] = [];
+  let from: Uint8Array | null = prefix;
+  while (from !== null && found.length < COMPLETIONS_MAX) {
+    const options: ScanOptions = { prefix, from, limit: 1, keysOnly: true, consistency: 'stale' };
+    from = null;
+    for await (const { keyBytes } of client.scan(options)) {
+      const slash = keyBytes.indexOf(SLASH, prefix.length);
+      const part = slash < 0 ? keyBytes : keyBytes.subarray(0, slash + 1);
+      from = slash < 0 ? Buffer.concat([keyBytes, Buffer.of(0)]) : prefixEnd(part);
+      const word = Buffer.from(part).toString(encoding === 'hex' ? 'hex' : 'utf8');
+      if (encoding === 'hex' || (isUtf8(part) && !/\p{Cc}/u.test(word))) found.push(word);
+    }
+  }
+  return found;
+}
+
+/** The names of operations, in capitals as in scripts. */
+export const OPERATION_NAMES = [...OPERATIONS.keys(), 'DEL'];
+const OWN_NAMES = ['COUNT', 'STATUS', 'HELP', 'EXIT', 'QUIT'];
+/** Commands that only make sense outside of the shell. */
+export const NOT_HERE = ['shell', 'completion'];
+/** Matches the last word of a line with its quotes. Its last quote may be open. */
+const LAST_WORD = /(?:"(?:\\.|[^"\\])*(?:"|$)|'[^']*(?:'|$)|\\.|[^\s'"\\])*$/;
+
+/** Returns what the last word may become, and the last word, as readline wants it. */
+export async function completeLine(
+  client: KvdClient,
+  line: string,
+  encoding: Encoding,
+): Promise<[string[], string]> {
+  const [typed = ''] = LAST_WORD.exec(line) ?? [];
+  const words = wordsOf(line.slice(0, line.length - typed.length));
+  if (words === null) return [[], typed];
+  if (words.length === 0) return [namesLike(typed), typed];
+  if (words.length === 1) {
+    const group = `${words[0]?.toLowerCase()} `;
+    const names = COMMAND_NAMES.filter((name) => name.startsWith(`${group}${typed}`));
+    if (names.length > 0) return [names.map((name) => name.slice(group.length)), typed];
+  }
+  const [word = ''] = wordsOf(typed) ?? wordsOf(`${typed}${typed.charAt(0)}`) ?? [];
+  if (!isBeforeKey(words)) return [[], typed];
+  const keys = await completeKeys(client, word, encoding);
+  return [keys.map((key) => quotedLike(typed, key)).filter((key) => key.startsWith(typed)), typed];
+}
+
+/** Null when a quote is open. */
+function wordsOf(text: string): string[] | null {
+  try {
+    return splitWords(text);
+  } catch (error) {
+    if (error instanceof WordsError) return null;
+    throw error;
+  }
+}
+
+/** Quotes a key in the way in which `typed` began. A quote stays open when more may follow. */
+function quotedLike(typed: string, key: string): string {
+  const isWhole = !key.endsWith('/');
+  if (typed.startsWith('"')) return `"${key.replaceAll(/["\\$`]/g, '\\$&')}${isWhole ? '"' : ''}`;
+  if (typed.startsWith("'")) return `'${key}${isWhole ? "'" : ''}`;
+  return key.replaceAll(/[\s'"\\]|^[#{[$]/g, '\\$&');
+}
+
+/** Returns the names that begin with `typed`, in the same case. */
+function namesLike(typed: string): string[] {
+  const commands = COMMAND_NAMES.map((name) => name.split(' ')[0] ?? '').filter(
+    (name) => !NOT_HERE.includes(name),
+  );
+  const isLower = typed !== '' && typed === typed.toLowerCase();
+  const names = [...OPERATION_NAMES, ...OWN_NAMES].map((name) => (isLower ? name.toLowerCase() : name));
+  const isKnown = (name: string): boolean => names.some((own) => own.toUpperCase() === name.toUpperCase());
+  return [...names, ...new Set(commands.filter((name) => !isKnown(name)))].filter((name) =>
+    name.toUpperCase().startsWith(typed.toUpperCase()),
+  );
+}

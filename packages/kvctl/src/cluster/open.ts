@@ -1,0 +1,46 @@
+/** Opens the local cluster in a directory, for a start or as it is. */
+import path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { defined } from '../context.js';
+import { type CliError, refused } from '../errors.js';
+import { clusterCommand } from '../paths.js';
+import { decideLayout, type LayoutWish, readLayout, writeLayout } from './layout.js';
+import { LocalCluster } from './local-cluster.js';
+
+/** Returns the cluster with the wished layout, which it saves. @throws CliError when it runs with another layout */
+export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
+  const full = path.resolve(dir);
+  const found = readLayout(full);
+  const before = found && new LocalCluster(full, found);
+  // The replicas have no data if the first start failed or the data was removed. Then every option may be
+  // chosen anew, and those that are not given stay as they were.
+  const present = before?.hasData() ? found : null;
+  const layout = decideLayout(full, present, { ...found, ...defined(wish) });
+  if (before !== null && present !== null && !before.isDown) {
+    const running = before.idsOf('running', 'paused', 'cut-off');
+    const isWhole = running.length === before.ids.length;
+    const isUp = (how: string): CliError =>
+      refused(`the cluster in ${full} is up ${how} stop it with: ${clusterCommand('down', dir)}`);
+    if (layout.port !== present.port)
+      throw isUp(`at port ${present.port} (replicas ${running.join(', ')}): to change its port`);
+    if (isWhole && layout.etcd !== present.etcd) throw isUp('with other ports for etcd:');
+    if (layout.secure !== present.secure) throw isUp('without TLS:');
+    if (isWhole && !isDeepStrictEqual(layout.flags, present.flags))
+      throw isUp(
+        `${present.flags.length === 0 ? 'without flags' : `with ${present.flags.join(' ')}`}: to change them`,
+      );
+  }
+  writeLayout(full, layout);
+  return openExisting(dir);
+}
+
+/** Opens the cluster in `dir`. @throws CliError when there is none */
+export function openExisting(dir: string): LocalCluster {
+  const full = path.resolve(dir);
+  const layout = readLayout(full);
+  if (layout === null)
+    throw refused(`there is no cluster in ${full}: start one with: ${clusterCommand('up', dir)}`);
+  const cluster = new LocalCluster(full, layout);
+  cluster.secrets?.useToken();
+  return cluster;
+}

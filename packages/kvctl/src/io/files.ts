@@ -1,0 +1,84 @@
+/** Makes directories and files that only their owner may read, and files that appear whole or not at all. */
+import { existsSync, mkdirSync, statSync } from 'node:fs';
+import { type FileHandle, open, rename, rm } from 'node:fs/promises';
+import path from 'node:path';
+import { reasonOf, refused, usage } from '../errors.js';
+
+/** Creates a directory and its parents. @throws CliError refused, naming the one that cannot be created */
+export function makeDirectory(directory: string): void {
+  if (existsSync(directory)) return checkDirectory(directory);
+  makeDirectory(path.dirname(directory));
+  try {
+    // mkdir with `recursive` never returns in Node.js 20 when a parent takes no directories (procfs). One by
+    // one, the error also names the true reason.
+    mkdirSync(directory, 0o700);
+  } catch (error) {
+    // Another process may have created it meanwhile.
+    if (!existsSync(directory)) throw refused(`cannot create the directory ${directory}: ${reasonOf(error)}`);
+    checkDirectory(directory);
+  }
+}
+
+function checkDirectory(found: string): void {
+  if (!statSync(found).isDirectory()) throw refused(`${found} is a file, not a directory`);
+}
+
+/** A file that is written under a temporary name beside its own, synced, and renamed. */
+export class NewFile {
+  private length = 0;
+
+  private constructor(
+    private readonly file: string,
+    private readonly overwrite: boolean,
+    private readonly partial: string,
+    private readonly handle: FileHandle,
+  ) {}
+
+  /** @throws CliError refused when the file exists and may not be replaced, usage when it cannot be written */
+  static async open(file: string, overwrite: boolean, mode = 0o600): Promise<NewFile> {
+    refuseExisting(file, overwrite);
+    const partial = path.join(path.dirname(file), `.${path.basename(file)}.${process.pid}.partial`);
+    try {
+      // A process with the same number may have been killed and left this file.
+      await rm(partial, { force: true });
+      return new NewFile(file, overwrite, partial, await open(partial, 'wx', mode));
+    } catch (error) {
+      throw usage(`cannot write ${file}: ${reasonOf(error)}`);
+    }
+  }
+
+  async write(bytes: Buffer): Promise<void> {
+    for (let at = 0; at < bytes.length; ) {
+      const { bytesWritten } = await this.handle.write(bytes, at, bytes.length - at, this.length);
+      at += bytesWritten;
+      this.length += bytesWritten;
+    }
+  }
+
+  /** Drops what was written. */
+  async restart(): Promise<void> {
+    await this.handle.truncate(0);
+    this.length = 0;
+  }
+
+  /** Makes the file appear. */
+  async commit(): Promise<void> {
+    await this.handle.sync();
+    await this.handle.close();
+    refuseExisting(this.file, this.overwrite);
+    await rename(this.partial, this.file);
+    const directory = await open(path.dirname(this.file), 'r');
+    await directory.sync();
+    await directory.close();
+  }
+
+  /** Removes what was written, unless it was committed. */
+  async close(): Promise<void> {
+    await this.handle.close().catch(() => undefined);
+    await rm(this.partial, { force: true });
+  }
+}
+
+function refuseExisting(file: string, overwrite: boolean): void {
+  if (!overwrite && existsSync(file)) throw refused(`${file} exists; --overwrite replaces it`);
+}

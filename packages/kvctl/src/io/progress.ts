@@ -1,0 +1,55 @@
+/** Shows a progress bar on stderr with the time left, and takes the time of a command. */
+
+/** Before this the speed cannot be estimated. */
+const ELAPSED_MS_MIN = 500;
+
+/**
+ * Runs `work` with a bar, if stderr is a terminal. It shows nothing while `total` is 0, which means unknown.
+ *
+ * @param doing a word for the work, as in 'loading'
+ * @param counted the unit of its numbers, as in 'keys'. Empty: numbers are not shown.
+ */
+export async function withProgress<T>(
+  doing: string,
+  counted: string,
+  work: (show: (done: number, total: number) => void) => Promise<T>,
+): Promise<T> {
+  if (!process.stderr.isTTY) return work(() => undefined);
+  const { SingleBar } = (await import('cli-progress')).default;
+  const numbers = counted === '' ? '' : ` {value}/{total} ${counted}`;
+  const bar = new SingleBar({
+    stream: process.stderr,
+    format: `${doing} [{bar}] {percentage}%${numbers}{left}`,
+  });
+  let startMs: number | undefined;
+  try {
+    return await work((done, total) => {
+      if (total === 0) return;
+      if (startMs === undefined) bar.start(total, 0, { left: '' });
+      startMs ??= performance.now();
+      const left = timeLeft(done, total, performance.now() - startMs);
+      bar.update(Math.min(done, total), { left: left && `, ${left} left` });
+    });
+  } finally {
+    bar.stop();
+  }
+}
+
+/** The time left, as in '12 s' or '3 min 20 s'. Empty when it is done or cannot be estimated yet. Pure. */
+export function timeLeft(done: number, total: number, elapsedMs: number): string {
+  if (done <= 0 || done >= total || elapsedMs < ELAPSED_MS_MIN) return '';
+  const seconds = Math.ceil((elapsedMs * (total - done)) / done / 1_000);
+  if (seconds < 60) return `${seconds} s`;
+  const minutes = Math.floor(seconds / 60);
+  if (minutes < 60) return `${minutes} min ${seconds % 60} s`;
+  return `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
+}
+
+/** Returns a function that tells the time since now: in ms, and as in '1.2 s'. */
+export function stopwatch(): () => [ms: number, text: string] {
+  const startMs = performance.now();
+  return () => {
+    const ms = Math.round(performance.now() - startMs);
+    return [ms, `${(ms / 1000).toFixed(1)} s`];
+  };
+}

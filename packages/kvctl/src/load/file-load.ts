@@ -1,0 +1,127 @@
+/** Stores the entries of a file, and says what became of them. */
+import type { KvdClient } from '@kvd/client';
+import { PlainText } from '@kvd/protocol';
+import { defined } from '../context.js';
+import { refused } from '../errors.js';
+import { escaped, parseBytes, printable } from '../io/bytes.js';
+import { nameOf, openText } from '../io/input.js';
+import { isBad, isPlaceInQueue, KeySample } from './entry.js';
+import { PutWindow } from './put-window.js';
+import { readEntries, type ReadOptions } from './read.js';
+
+/** The most keys that are remembered to report duplicates. */
+const KEYS_REMEMBERED_MAX = 500_000;
+const NOTES_MAX = 10;
+
+const SLASH = Buffer.from('/');
+
+interface LoadOptions extends ReadOptions {
+  /** The lease for entries that had one. Without it they are left out. */
+  readonly lease?: number;
+  /** The folder that all keys go below, as it was typed. */
+  readonly under?: string;
+  readonly stop?: AbortSignal;
+  /** The reason for the history. */
+  readonly note?: { readonly reason?: string };
+}
+
+export class FileLoad {
+  /** Entries that are stored. */
+  loaded = 0;
+  /** Left out: places in the queue of a lock or an election. */
+  private readonly places = new KeySample();
+  /** Left out: entries that had a lease, when no new one was given. */
+  private readonly leased = new KeySample();
+  private readonly notes: string[] = [];
+  private noteCount = 0;
+  /** The line of each key. */
+  private readonly lines = new Map<string, number>();
+
+  constructor(
+    private readonly file: string,
+    private readonly options: LoadOptions = {},
+  ) {}
+
+  get leftOut(): number {
+    return this.places.count + this.leased.count;
+  }
+
+  /** The command that leads to the same keys again. */
+  private get again(): string {
+    const { format = 'auto', under } = this.options;
+    return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}`;
+  }
+
+  /**
+   * Stores every entry up to the first that fails.
+   *
+   * @throws CliError refused for the first entry that cannot be stored, KvdError for the first put that failed.
+   *   Both name the line, and say how many entries are stored and how to go on.
+   */
+  async run(client: KvdClient, onBytes?: (bytes: number) => void): Promise<void> {
+    const { file, options } = this;
+    const { lease, under = '', encoding = 'text', stop, note } = options;
+    const name = parseBytes(under, encoding);
+    const folder = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
+    const puts = new PutWindow(client);
+    let bad: PutWindow['failure'] = null;
+    try {
+      for await (const item of readEntries(openText(file, onBytes, new PlainText(true)), {
+        ...options,
+        file,
+      })) {
+        stop?.throwIfAborted();
+        const { line } = item;
+        if (isBad(item)) bad = { line, error: refused(item.problem) };
+        else if ('note' in item) this.note(line, item.note);
+        else if (isPlaceInQueue(item.key)) this.places.add(item.key);
+        else if (item.isLeased && lease === undefined) this.leased.add(item.key);
+        else {
+          const key = Buffer.concat([...folder, item.key]);
+          this.remember(key, line);
+          await puts.put({ ...item, key }, { ...note, ...(item.isLeased && defined({ lease })) });
+        }
+        if ((puts.failure ?? bad) !== null) break;
+      }
+    } finally {
+      await puts.idle();
+      this.loaded = puts.stored;
+    }
+    // A failed put is on an earlier line than an entry that could not be read.
+    const stopped = puts.failure ?? bad;
+    if (stopped === null) return;
+    const { line, error } = stopped;
+    const stored = this.loaded === 1 ? '1 entry is' : `${this.loaded} entries are`;
+    const advice =
+      this.loaded === 0
+        ? 'Nothing is stored.'
+        : `${stored} stored; once the line is right, go on with: ${this.again} --from-line ${line}`;
+    if (error instanceof Error) error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${advice}`;
+    throw error;
+  }
+
+  /** Tells what became what, what was left out, and how to load that. */
+  *remarks(): Generator<string> {
+    const { notes, places, leased } = this;
+    yield* notes;
+    if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
+    if (places.count > 0)
+      yield `left out, because only the owner of a lock or an election can use them: ${places.text}`;
+    if (leased.count > 0)
+      yield `left out, because they had a lease: ${leased.text}; to load them with a new lease: ${this.again} --lease "$(kvctl lease grant SECONDS)"`;
+  }
+
+  private note(line: number, text: string): void {
+    if (++this.noteCount <= NOTES_MAX)
+      this.notes.push(`${nameOf(this.file)}: line ${line}: ${escaped(text)}`);
+  }
+
+  /** Adds a note when the file has the key twice. */
+  private remember(key: Buffer, line: number): void {
+    const name = key.toString('latin1');
+    const before = this.lines.get(name);
+    if (before !== undefined)
+      this.note(line, `${printable(key)} is there twice: this value counts, not that of line ${before}`);
+    if (before !== undefined || this.lines.size < KEYS_REMEMBERED_MAX) this.lines.set(name, line);
+  }
+}
