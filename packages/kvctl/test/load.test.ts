@@ -277,7 +277,7 @@ t.test('settings are stored as they are written, and their paths become folders'
 });
 
 t.test('load says what became what', async (t) => {
-  t.same(await read('{"a":{"b":1,"c":null},\n"l":["x",{"y":2}],"e":[],"header":{"title":"t"}}'), [
+  t.same(await read('{"a":{"b":1,"c":null},\n"l":["x",{"y":2}],"e":[],"header":{"revision":"t"}}'), [
     '1: paths are folders: a > b became the key a/b',
     'a/b=1',
     '1: left out a/c: it is null or empty',
@@ -285,7 +285,7 @@ t.test('load says what became what', async (t) => {
     'l/0=x',
     'l/1/y=2',
     '2: left out e: it is null or empty',
-    'header/title=t',
+    'header/revision=t',
   ]);
   t.same(await entries('[{"key":"a","value":1.10},{"key":"b","value":{"c": 1e3}}]'), [
     'a=1.10',

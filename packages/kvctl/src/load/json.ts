@@ -112,9 +112,10 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
 
   try {
     for (let node = reader.next(); node !== null; node = reader.next()) {
-      const kvs = find(node, /^kvs$/);
+      const [header, kvs] = [find(node, /^header$/), find(node, /^kvs$/)];
       // Without "kvs" etcd found no keys.
-      if (format !== 'json' && find(find(node, /^header$/), kvs ? /^/ : /^(cluster_id|revision)$/)) {
+      const isEtcd = kvs?.type === 'array' ? header?.type === 'object' : find(header, /^cluster_id$/);
+      if (format !== 'json' && isEtcd) {
         if (kvs?.type === 'array') for (const item of kvs.items) addEntry(item, 'etcd');
       } else if (node.type === 'array' && (format !== 'json' || node.items.some(isEntry))) {
         for (const item of node.items) addEntry(item);
