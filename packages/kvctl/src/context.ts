@@ -183,11 +183,6 @@ export class Context {
     return this.shell?.stop;
   }
 
-  /** Options for operations that may take long. */
-  get stopping(): { readonly signal?: AbortSignal } {
-    return this.stop === undefined ? {} : { signal: this.stop };
-  }
-
   /** Contexts with equal keys can share a client. */
   get clientKey(): string {
     const { timeoutMs, consistency, principal, tlsOptions } = this;

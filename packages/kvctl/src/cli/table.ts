@@ -56,36 +56,14 @@ export function command<K extends Kinds>(row: Row<K>): AnyRow {
   return row as unknown as AnyRow;
 }
 
-type Runs<F> = F extends (context: Context, ...args: infer A) => Promise<ExitCode> ? A : never;
-type Named<N, A> = N extends readonly [infer First extends string, ...infer Rest]
-  ? { readonly [K in First]: A extends readonly [infer V, ...unknown[]] ? V : unknown } & Named<
-      Rest,
-      A extends readonly [unknown, ...infer Others] ? Others : []
-    >
-  : unknown;
+/** What a function of a command takes after its Context. */
+type ArgsOf<F> = F extends (context: Context, args: infer A) => Promise<ExitCode> ? A : never;
 
-/**
- * The function `name` of a file that is loaded when it runs: loading all of them takes longer than most commands do. It
- * gets all arguments, or only those that are named, one by one.
- */
-export function late<M, F extends keyof M, const N extends readonly string[]>(
-  load: () => Promise<M>,
-  name: F,
-  ...names: N
-): (
-  context: Context,
-  args: N extends readonly []
-    ? Runs<M[F]> extends readonly []
-      ? unknown
-      : Runs<M[F]>[0]
-    : Named<N, Runs<M[F]>>,
-) => Promise<ExitCode> {
-  return async (context, args) => {
-    const run = (await load())[name] as (context: Context, ...args: readonly unknown[]) => Promise<ExitCode>;
-    return run(
-      context,
-      ...(names.length === 0 ? [args] : names.map((each) => Reflect.get(args as object, each))),
-    );
+/** The function `name` of a file that is loaded only when it runs, because that takes long. */
+export function late<M, F extends keyof M>(load: () => Promise<M>, name: F) {
+  return async (context: Context, args: ArgsOf<M[F]>): Promise<ExitCode> => {
+    const run = (await load())[name] as (context: Context, args: unknown) => Promise<ExitCode>;
+    return run(context, args);
   };
 }
 

@@ -31,7 +31,7 @@ export interface Layout {
   readonly sampleLoaded: boolean;
 }
 
-export const REPLICAS_MAX = 9;
+const REPLICAS_MAX = 9;
 export const HOST = '127.0.0.1';
 /** The port that etcd's clients try. */
 const ETCD_PORT = 2379;

@@ -36,7 +36,7 @@ export async function withProgress<T>(
 }
 
 /** The time left, as in '12 s' or '3 min 20 s'. Empty when it is done or cannot be estimated yet. Pure. */
-export function timeLeft(done: number, total: number, elapsedMs: number): string {
+function timeLeft(done: number, total: number, elapsedMs: number): string {
   if (done <= 0 || done >= total || elapsedMs < ELAPSED_MS_MIN) return '';
   const seconds = Math.ceil((elapsedMs * (total - done)) / done / 1_000);
   if (seconds < 60) return `${seconds} s`;

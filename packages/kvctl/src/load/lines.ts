@@ -69,22 +69,23 @@ export function readIni(text: string): (Setting | LineNote)[] {
 }
 
 /** Reads what `etcdctl get --prefix` prints: a line with the key, and one with its value. @throws TextError */
-export function readEtcdText(text: string): (Setting | LineNote)[] {
+export function readEtcdText(text: string, isGuess = false): (Setting | LineNote)[] {
   const rows = text.replace(/\n$/, '').split('\n');
   const pairs: Pair[] = [];
   const end = rows.findLastIndex(Boolean);
   for (let at = 0; at <= end; at += 2) pairs.push([at + 1, rows[at], rows[at + 1]]);
   if (pairs.length > 0 && pairs.every(([, , value]) => value === '')) throw new TextError(KEYS_ONLY);
-  return listing(pairs, 'etcdctl get -w json');
+  return listing(pairs, 'etcdctl get -w json', isGuess);
 }
 
 /** Reads what `consul kv get -recurse` prints: KEY:VALUE on each line. @throws TextError */
-export function readConsulText(text: string): (Setting | LineNote)[] {
+export function readConsulText(text: string, isGuess = false): (Setting | LineNote)[] {
   const rows = text.replace(/\n+$/, '').split('\n');
   // With a blank after the colon, it is more likely a line of YAML in a value.
   return listing(
     rows.map((row, index) => [index + 1, ...row.split(/:(?! )(.*)/s, 2)]),
     'consul kv export',
+    isGuess,
   );
 }
 
@@ -92,18 +93,20 @@ type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
 
 /**
  * Both programs print a value of several lines as it is, so its lines look like keys. Mostly that shows, because
- * they print keys in order. `exact` is the command whose output leaves no doubt.
+ * they print keys in order. `exact` is the command whose output leaves no doubt. While the format is only a guess, a
+ * key without a folder among keys with one is taken for such a line, too.
  */
-function listing(pairs: readonly Pair[], exact: string): (Setting | LineNote)[] {
+function listing(pairs: readonly Pair[], exact: string, isGuess: boolean): (Setting | LineNote)[] {
   const doubt = `values of several lines cannot be told from keys in this text; load reads them from ${exact}`;
   const [folder] = /^\/?[^/]+\//.exec(pairs[0]?.[1] ?? '') ?? [];
-  let before = Buffer.of();
+  let before = '';
   const settings = pairs.map(([line, key = '', text]): Setting => {
-    const bytes = Buffer.from(key);
-    const isInPlace = (folder !== undefined && key.startsWith(folder)) || bytes.compare(before) > 0;
+    const isInOrder =
+      Buffer.from(key).compare(Buffer.from(before)) > 0 && !(isGuess && folder && !key.includes('/'));
+    const isInPlace = isInOrder || (folder && key.startsWith(folder) && before.startsWith(folder));
     if (text === undefined || !isInPlace || /^[\s"{}[\]]/.test(key))
       throw new TextError(`no key with its value begins here: ${doubt}`, line);
-    before = bytes;
+    before = key;
     return { line, path: [key], text };
   });
   return [{ line: 1, note: doubt }, ...settings];

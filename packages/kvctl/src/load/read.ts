@@ -83,6 +83,8 @@ interface Source {
   /** With the line ends of the file, which belong to a value in quotes. */
   readonly whole: string;
   readonly encoding: Encoding;
+  /** True when nobody has said what the format is. */
+  readonly isGuess?: true;
 }
 
 /** @throws TextError when it is too large, or no text */
@@ -108,7 +110,7 @@ async function gather(input: AsyncIterable<Buffer>, encoding: Encoding): Promise
  *
  * @throws TextError when the file as a whole cannot be read
  */
-async function readAs(format: LoadFormat, { text, whole, encoding }: Source): Promise<LoadItem[]> {
+async function readAs(format: LoadFormat, { text, whole, encoding, isGuess }: Source): Promise<LoadItem[]> {
   const keys = (settings: Iterable<Setting | LineNote>): LoadItem[] => entriesOf(settings, encoding);
   switch (format) {
     case 'env':
@@ -127,9 +129,9 @@ async function readAs(format: LoadFormat, { text, whole, encoding }: Source): Pr
     case 'ini':
       return keys(readIni(text));
     case 'etcd-text':
-      return keys(readEtcdText(text));
+      return keys(readEtcdText(text, isGuess));
     case 'consul-text':
-      return keys(readConsulText(text));
+      return keys(readConsulText(text, isGuess));
     default:
       return readJson(text, format, encoding);
   }
@@ -185,7 +187,7 @@ async function readAnyFormat(source: Source, file: string): Promise<LoadItem[]> 
     if (likely.length === 0) return items;
   }
   const readings = await Promise.all(
-    likely.map(async (format) => ({ format, items: await attempt(format, source) })),
+    likely.map(async (format) => ({ format, items: await attempt(format, { ...source, isGuess: true }) })),
   );
   const [first, ...others] = readings.filter(({ items }) => !items.some(isBad));
   if (first === undefined) {
