@@ -82,8 +82,11 @@ t.test('a directory is created with its parents, or the error names the one that
 t.test('a replica that joins gets the next number, and removed ones are not listed', async (t) => {
   const dir = path.join(t.testdir(), 'data');
   const cluster = new LocalCluster(dir, { ...five, replicas: 3, joined: [] });
-  t.same(cluster.add(false), { id: 4, witness: false });
-  t.same(cluster.add(true), { id: 5, witness: true });
+  t.same([cluster.add(false), cluster.add(true)], [4, 5]);
+  t.same(cluster.layout.joined, [
+    { id: 4, witness: false },
+    { id: 5, witness: true },
+  ]);
   t.same(cluster.ids, [1, 2, 3, 4, 5]);
   mkdirSync(path.join(dir, 'replica-4'));
   writeFileSync(path.join(dir, 'replica-4', 'removed'), 'removed');
