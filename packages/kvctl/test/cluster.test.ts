@@ -92,7 +92,7 @@ t.test('a replica that joins gets the next number, and removed ones are not list
   writeFileSync(path.join(dir, 'replica-4', 'removed'), 'removed');
   t.same(cluster.ids, [1, 2, 3, 5]);
   t.throws(() => cluster.check(4), { exitCode: 2, message: /was removed/ });
-  t.same(new LocalCluster(dir, readLayout(dir) ?? five).add(false), { id: 6, witness: false });
+  t.equal(new LocalCluster(dir, readLayout(dir) ?? five).add(false), 6);
 });
 
 t.test('a pid file finds its own process, paused or not, and no other', async (t) => {
