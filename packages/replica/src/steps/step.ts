@@ -82,9 +82,7 @@ export interface WatchedRequest {
   onAnswered(response: Response): void;
 }
 
-// A step as one flat object, for the console and for files. LIVE.md describes it.
-
-/** @param at when it happened, in ms */
+/** A step as one flat object, for the console and for files. `at`: when it happened, in ms. */
 export function stepJson(replica: ReplicaId, at: number, step: Step): JsonFields {
   const where = { replica, at: Math.round(at * 1000) / 1000 };
   if (step.type !== 'received') return { ...where, ...step };
