@@ -116,14 +116,15 @@ export class Operation {
     const leftMs = Math.max(1, this.deadlineMs - nowMs);
     const marginMs = Math.min(Math.max(leftMs * ANSWER_SHARE, ANSWER_MS_MIN), ANSWER_MS_MAX, leftMs / 2);
     const timeoutMs = Math.max(1, Math.floor(leftMs - marginMs));
-    const task = this.task;
+    const { task } = this;
+    if ('note' in task)
+      return { type: 'mutate', timeoutMs, command: (this.command ??= numbered(task, this.place)) };
     if (task.type === 'get') {
       const { consistency, key, revision } = task;
       return { type: 'get', timeoutMs, consistency, key, revision };
     }
     if (isRead(task)) return { ...task, timeoutMs };
-    this.command ??= 'note' in task ? numbered(task, this.place) : commandOf(task);
-    return { type: 'mutate', timeoutMs, command: this.command };
+    return { type: 'mutate', timeoutMs, command: (this.command ??= commandOf(task)) };
   }
 
   succeed(response: Response): void {
@@ -203,8 +204,8 @@ const REPEATABLE: ReadonlySet<Task['type']> = new Set([
   'repeatable',
 ]);
 
-function isRead(task: Task): task is ReadTask {
-  return !('note' in task || REPEATABLE.has(task.type));
+function isRead(task: Repeatable | ReadTask): task is ReadTask {
+  return !REPEATABLE.has(task.type);
 }
 
 /** The command of a mutation that has its place. */

@@ -292,8 +292,9 @@ export class Sender<L extends Line> {
     if (session === null) return false;
     // Only while nothing depends on the session: a new one is better than an error.
     const isStale = session.isStale(nowMs) && !session.has('under-way');
-    if (isStale || (session.kept >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
-    return this.session !== null && session.kept < SESSION_IN_FLIGHT_MAX;
+    const { kept } = session;
+    if (isStale || (kept >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
+    return this.session !== null && kept < SESSION_IN_FLIGHT_MAX;
   }
 
   /** Opens a session, unless one is open or about to be, or there is no line. */
