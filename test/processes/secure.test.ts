@@ -79,7 +79,7 @@ async function connectOnce(endpoints: string, ca: string): Promise<void> {
 
 test('a local cluster with --secure has TLS and tokens, and kvctl finds its secrets', async (t) => {
   const directory = localClusterDirectory(t);
-  const [port = 0] = await freePorts(3);
+  const [port = 0] = await freePorts(4);
   const cluster = (...words: string[]) =>
     runProgram(kvctlBin, ['cluster', ...words, '--dir', directory, '-o', 'json']);
   const up = await cluster('up', '--secure', '--replicas', '3', '--port', String(port));
@@ -97,4 +97,6 @@ test('a local cluster with --secure has TLS and tokens, and kvctl finds its secr
   const status = await cluster('status');
   t.match(jsonLines(status), [{ ready: true }, { ready: true }, { ready: true }]);
   t.equal((await kv.get('a'))?.text(), '1');
+  const added = await cluster('add');
+  t.equal(added.code, 0, `a replica that is no member yet tells its status in time: ${added.stderr}`);
 });

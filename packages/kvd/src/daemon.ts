@@ -6,20 +6,30 @@
 import { Socket } from 'node:net';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { ADMIN, ANY_TOKEN, OWN_TOKEN, type Refusal, type TokenId, type Welcome } from '@kvd/protocol';
+import {
+  ADMIN,
+  ANY_TOKEN,
+  nextTime,
+  OWN_TOKEN,
+  type Refusal,
+  type TokenId,
+  type Welcome,
+} from '@kvd/protocol';
 import { Replica, type ReplicaStatus, type Trace, type TransportHandler } from '@kvd/replica';
 import { checkTablesInChild, isUnreadable, KvState, type OnWait } from '@kvd/store';
 import { ClientListener, DEFAULT_PEER_LIMITS, LogLimiter, PeerMesh } from '@kvd/transport';
+import { AgreedClock } from './agreed-clock.js';
 import { KeptLog } from './archive/kept-log.js';
 import { LogReaders } from './archive/log-readers.js';
 import { ReadersFile } from './archive/readers-file.js';
+import { within } from './basics.js';
 import { Chaos, seededRandom } from './chaos.js';
 import { systemClock } from './clock.js';
 import { EtcdDoor } from './etcd/etcd-door.js';
-import { Garbage } from './garbage.js';
 import { EXIT, type ExitCode, StartError } from './exit-codes.js';
+import { Garbage } from './garbage.js';
 import { type DaemonFacts, statusJson } from './http/admin-routes.js';
-import { type AdmissionRules, admissionRules } from './http/admission.js';
+import { admissionRules, type AdmissionRules } from './http/admission.js';
 import { bindPort } from './http/bind-port.js';
 import {
   DEFAULT_HTTP_LIMITS,
@@ -27,28 +37,26 @@ import {
   type HttpServerPorts,
   type UpgradeHandler,
 } from './http/http-server.js';
-import { connectionsFor, openFilesMax } from './http/open-files.js';
-import { OpenFilesWatch } from './http/open-files-watch.js';
-import { StartDoor } from './http/start-door.js';
 import { LiveStreams } from './http/live-routes.js';
 import { LocalRoutes } from './http/local-routes.js';
 import { LogStreams } from './http/log-routes.js';
+import { OpenFilesWatch } from './http/open-files-watch.js';
+import { connectionsFor, openFilesMax } from './http/open-files.js';
+import { needsOfRoute } from './http/router.js';
 import { SlotRoutes } from './http/slot-routes.js';
 import { SnapshotStreams } from './http/snapshot-routes.js';
+import { StartDoor } from './http/start-door.js';
 import { WatchStreams } from './http/watch-routes.js';
 import { DirectorySize } from './live/directory-size.js';
 import { LiveHub } from './live/live-hub.js';
-import { AgreedClock } from './agreed-clock.js';
-import { nextTime } from '@kvd/protocol';
-import { PeerFacts } from './live/peer-facts.js';
+import { LoadMeter } from './live/load-meter.js';
 import { PastHour } from './live/past-hour.js';
+import { PeerFacts } from './live/peer-facts.js';
 import { SlotInquiry } from './live/slot-inquiry.js';
 import { SlotReader } from './live/slot-reader.js';
-import { LoadMeter } from './live/load-meter.js';
 import { WallClock } from './live/wall-clock.js';
 import { WorkRecorder } from './live/work-recorder.js';
 import { Cuts } from './local/cuts.js';
-import { Faults } from './local/faults.js';
 import { LocalCluster } from './local/local-cluster.js';
 import { type DaemonLog, traceTo } from './log/log.js';
 import { warnLoudly } from './log/warn.js';
@@ -57,10 +65,10 @@ import { Metrics } from './metrics/metrics.js';
 import { RequestMeter } from './metrics/request-meter.js';
 import { SlownessMeter } from './metrics/slowness.js';
 import { SocketBytes } from './metrics/socket-bytes.js';
-import { exposureOf } from './network/exposure.js';
+import { Connections } from './network/connections.js';
+import { exposureOf, whyOpenToAll } from './network/exposure.js';
 import { isLoopback } from './network/loopback.js';
 import { whyOnlyLocal } from './network/only-local.js';
-import { Connections } from './network/connections.js';
 import { Rival } from './network/rival.js';
 import { welcomeOf } from './network/welcome.js';
 import { type HostPort, NO_ADDRESS, parseAddress, type PeerAddress } from './options/addresses.js';
@@ -71,17 +79,15 @@ import { Door } from './rights/door.js';
 import { tokenOf } from './rights/identity.js';
 import { OwnerRequests } from './rights/owner-requests.js';
 import { ReadLog } from './rights/read-log.js';
-import { needsOfRoute } from './http/router.js';
 import { type DataDirectory, openDataDirectory } from './storage/data-directory.js';
 import { DirectoryNotes } from './storage/directory-notes.js';
+import { DiskRoom } from './storage/disk-room.js';
 import { ObservedLog, observeState, type StorageObserver } from './storage/observed-storage.js';
 import { SlowLog } from './storage/slow-log.js';
-import { DiskRoom } from './storage/disk-room.js';
 import { freeBytes, StorageGuard } from './storage/storage-guard.js';
 import { TableWatch } from './storage/table-watch.js';
 import { Ticker } from './ticker.js';
 import { Certificates, type TlsFacts } from './tls/certificates.js';
-import { within } from './within.js';
 
 export interface DaemonPorts {
   readonly log: DaemonLog;
@@ -384,6 +390,8 @@ class RunningDaemon implements Daemon {
     this.#notes.scrub(() => this.#tableWatch?.hurry());
     const exposure = this.#exposure();
     if (exposure !== '') this.#trace.event('warn', 'exposed', { ...this.listening, reason: exposure });
+    const reason = whyOpenToAll(this.#options.dataDirectory);
+    if (reason !== '') this.#trace.event('warn', 'directory-open', { reason });
     if (where !== null) void this.#warnIfOnlyLocal(where);
   }
 
@@ -628,10 +636,15 @@ class RunningDaemon implements Daemon {
 
   #createLocal(id: number, directory: string): LocalRoutes | null {
     if (this.#slowLog === null) return null;
-    const cuts = new Cuts(this.#mesh, systemClock);
-    const faults = new Faults(this.#mesh, cuts, this.#slowLog, this.#chaos);
-    const isReachable = (): boolean => !isLoopback(this.listening.host);
-    return new LocalRoutes(id, new LocalCluster(directory, systemClock), faults, isReachable);
+    return new LocalRoutes({
+      replicaId: id,
+      cluster: new LocalCluster(directory, systemClock),
+      mesh: this.#mesh,
+      cuts: new Cuts(this.#mesh, systemClock),
+      log: this.#slowLog,
+      chaos: this.#chaos,
+      isReachable: () => !isLoopback(this.listening.host),
+    });
   }
 
   #createSnapshots(): SnapshotStreams {

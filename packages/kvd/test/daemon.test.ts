@@ -1,3 +1,5 @@
+import { chmodSync } from 'node:fs';
+import { createLog } from '../src/log/log.js';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
@@ -51,6 +53,22 @@ test('a write whose client has hung up does not wait for a leader, others do', a
   await pending(1);
   await new Promise((resolve) => setTimeout(resolve, 1_500));
   t.equal(daemon.status().pendingRequests, 1);
+});
+
+test('a data directory that all users can read is warned of', async (t) => {
+  const [port] = await freePorts(1);
+  const data = join(t.testdir({}), 'data');
+  const warningsWith = async (mode?: number): Promise<unknown[]> => {
+    if (mode !== undefined) chmodSync(data, mode);
+    const warnings: unknown[] = [];
+    const log = await createLog('warn', {});
+    log.logger.warn = (fields: unknown) => void warnings.push(fields);
+    await (await startDaemon(await optionsOf(1, `1=127.0.0.1:${port}`, data), { ...ports, log })).stop();
+    return warnings.filter((fields) => (fields as { event: string }).event === 'directory-open');
+  };
+  t.strictSame(await warningsWith(), [], 'as kvd makes it');
+  t.match(await warningsWith(0o755), [{ reason: /data has mode 755.*chmod 700/ }]);
+  t.strictSame(await warningsWith(0o750), [], 'shared with a group');
 });
 
 test('a daemon whose port is taken releases its directory', async (t) => {

@@ -9,13 +9,16 @@ import { join } from 'node:path';
 import { EventSource } from 'eventsource';
 import type { Entry, WatchMessage, WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
-import { type Test, test } from 'tap';
+import { test, type Test } from 'tap';
+import { FakeReplica } from './fake-replica.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon.js';
 import { answerTo, sendAnswer } from '../src/http/respond.js';
 import { WatchStreams } from '../src/http/watch-routes.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
+import { Requester } from '../src/requests/requester.js';
+import { Call } from '../src/http/call.js';
 
 const DEADLINE_MS = 20_000;
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -51,7 +54,10 @@ async function serve(t: Test, streamsMax?: number) {
   const streams = new WatchStreams(replica, streamsMax);
   const server: Server = createServer((request, response) => {
     try {
-      streams.serve({ request, response, expectsContinue: false }, (request.url ?? '').split('?')[1] ?? '');
+      const requester = new Requester(new FakeReplica());
+      streams.serve(
+        new Call(request, response, false, requester, '', (request.url ?? '').split('?')[1] ?? ''),
+      );
     } catch (error) {
       sendAnswer(request, response, answerTo(error));
     }

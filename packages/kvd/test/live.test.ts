@@ -17,8 +17,11 @@ import { WallClock } from '../src/live/wall-clock.js';
 import { WorkRecorder } from '../src/live/work-recorder.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { FakeClock } from './fake-clock.js';
+import { FakeReplica } from './fake-replica.js';
 import { call } from './http-call.js';
 import { linesOf } from './one-replica.js';
+import { Call } from '../src/http/call.js';
+import { Requester } from '../src/requests/requester.js';
 
 interface Step {
   readonly type: string;
@@ -169,7 +172,9 @@ test('a reader that does not read costs a bounded amount of memory, and is dropp
   const request = new IncomingMessage(new Socket());
   // Nothing that is written to it leaves.
   const response = new ServerResponse(request);
-  new LiveStreams(hub, 1, () => null).serve({ request, response, expectsContinue: false }, '');
+  new LiveStreams(hub, 1, () => null).serve(
+    new Call(request, response, false, new Requester(new FakeReplica()), '', ''),
+  );
   const body = Buffer.from(JSON.stringify('x'.repeat(100_000)));
   for (let i = 0; i < 100; i += 1) hub.onOwnerMessage(2, 'steps', body);
   t.ok(response.writableLength > 500_000, 'some wait for it');

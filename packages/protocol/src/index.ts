@@ -60,7 +60,17 @@ export {
 } from './operations/operations.js';
 
 export { needsOfCommand } from './rights/command-needs.js';
-export { ADMIN, ANY_TOKEN, BACKUP, type Need, NOTHING, range } from './rights/need.js';
+export {
+  ADMIN,
+  ANY_TOKEN,
+  BACKUP,
+  type Need,
+  NOTHING,
+  ofJournal,
+  range,
+  SOME_WRITE,
+  write,
+} from './rights/need.js';
 export * from './rights/tokens.js';
 export * from './rights/refusal.js';
 export * from './shares.js';

@@ -4,3 +4,7 @@ export { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from './
 export * from './running/index.js';
 export { DirectoryError, type DirectoryErrorKind, StoreError, type StoreErrorKind } from './errors.js';
 export { isUnreadable } from './readable.js';
+
+export { asPromise } from './as-promise.js';
+
+export { asBuffer } from './bytes/bytes.js';

@@ -2,16 +2,16 @@
  * Answers what operators and drills ask one replica: status, health, metrics, chaos. None of it goes through
  * the log.
  */
-import { KvdError } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { Repair } from '@kvd/store';
 import type { TwinReport } from '@kvd/transport';
-import * as v from 'valibot';
+import { type Fields, integerIn } from '../basics.js';
 import type { Chaos } from '../chaos.js';
 import { CHAOS_MS_MAX, PAXOS_ROLES } from '../options/option-table.js';
 import type { TlsFacts } from '../tls/certificates.js';
-import { type Call, readJson } from './call.js';
-import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
+import { type Call, fitting } from './call.js';
+import { type Answer, errorAnswer, jsonAnswer, OK } from './respond.js';
+import * as v from 'valibot';
 
 /** What the daemon knows about itself. */
 export interface DaemonFacts {
@@ -46,20 +46,17 @@ export interface DaemonFacts {
 /** Less is the ordinary drift of clocks. */
 const CLOCK_OFFSET_MS = 1_000;
 
-const milliseconds = (min: number) =>
-  v.pipe(v.number(), v.integer(), v.minValue(min), v.maxValue(CHAOS_MS_MAX));
-
-const CHAOS_SCHEMA = v.strictObject({
-  failRate: v.optional(v.pipe(v.number(), v.minValue(0), v.maxValue(1))),
-  intervalMs: v.optional(milliseconds(10)),
-  downMs: v.optional(milliseconds(1)),
-  roles: v.optional(
+const CHAOS_SETTINGS = v.strictObject({
+  failRate: v.exactOptional(v.pipe(v.number(), v.minValue(0), v.maxValue(1))),
+  intervalMs: v.exactOptional(integerIn(10, CHAOS_MS_MAX)),
+  downMs: v.exactOptional(integerIn(1, CHAOS_MS_MAX)),
+  roles: v.exactOptional(
     v.pipe(v.array(v.picklist(PAXOS_ROLES)), v.minLength(1), v.maxLength(PAXOS_ROLES.length)),
   ),
 });
 
 /** `reachable` is for tools that ask many replicas and add lines for those that do not answer. */
-export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Readonly<Record<string, unknown>> {
+export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Fields {
   const {
     version,
     uptimeMs,
@@ -98,15 +95,11 @@ export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Readonly<
 function progressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
   stateBytesOf: (id: number) => number,
-): Readonly<Record<string, unknown>> {
+): Fields {
   const total = stateBytesOf(from);
   if (total === 0 || bytes === 0) return { from, bytes, ofBytes: null, leftMs: null };
   const ofBytes = Math.max(total, bytes);
   return { from, bytes, ofBytes, leftMs: Math.round(((ofBytes - bytes) / bytes) * ms) };
-}
-
-export function statusAnswer(status: ReplicaStatus, facts: DaemonFacts): Answer {
-  return jsonAnswer(200, statusJson(status, facts));
 }
 
 /**
@@ -138,14 +131,14 @@ export function metricsAnswer(body: string): Answer {
  */
 export function liveAnswer({ needsToken }: ReplicaStatus, { failure }: DaemonFacts): Answer {
   if (failure !== '') return errorAnswer('KVD_STORAGE', needsToken ? 'not alive' : failure);
-  return jsonAnswer(200, { status: 'ok' });
+  return OK;
 }
 
 /** Ready means that linearizable requests can be answered, here or by the leader, and that the replica keeps up. */
 export function readyAnswer(status: ReplicaStatus, facts: DaemonFacts): Answer {
   if (facts.stopping) return errorAnswer('KVD_UNAVAILABLE', 'this replica is stopping');
   const { catchingUp } = status;
-  if (status.ready && catchingUp === undefined) return jsonAnswer(200, { status: 'ok' });
+  if (status.ready && catchingUp === undefined) return OK;
   if (status.needsToken) return errorAnswer('KVD_UNAVAILABLE', 'not ready');
   if (status.ready) return errorAnswer('KVD_UNAVAILABLE', catchingUp ?? '');
   const why =
@@ -159,18 +152,7 @@ export function chaosAnswer(chaos: Chaos, status: ReplicaStatus): Answer {
 
 /** PUT /v1/chaos. Settings that are left out stay as they are. */
 export async function setChaos(chaos: Chaos, call: Call): Promise<void> {
-  const parsed = v.safeParse(CHAOS_SCHEMA, await readJson(call));
-  if (!parsed.success) {
-    const issue = parsed.issues[0];
-    const path = v.getDotPath(issue) ?? 'the body';
-    const names = Object.keys(CHAOS_SCHEMA.entries).join(', ');
-    throw new KvdError('KVD_BAD_REQUEST', `${path}: ${issue.message} (the settings are ${names})`);
-  }
-  const { failRate, intervalMs, downMs, roles } = parsed.output;
-  chaos.configure({
-    failRate: failRate ?? chaos.settings.failRate,
-    intervalMs: intervalMs ?? chaos.settings.intervalMs,
-    downMs: downMs ?? chaos.settings.downMs,
-    roles: roles === undefined ? chaos.settings.roles : [...new Set(roles)],
-  });
+  const hint = ` (the settings are ${Object.keys(CHAOS_SETTINGS.entries).join(', ')})`;
+  const settings = { ...chaos.settings, ...fitting(CHAOS_SETTINGS, await call.json(), hint) };
+  chaos.configure({ ...settings, roles: [...new Set(settings.roles)] });
 }

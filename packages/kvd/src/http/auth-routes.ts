@@ -15,13 +15,11 @@ import {
   bytesField,
   type Grant,
   JsonObject,
-  KvdError,
+  type MoreRights,
   prefixEnd,
+  type RangeGrant,
   readArray,
   refuseAt,
-  type MoreRights,
-  type RangeAccess,
-  type RangeGrant,
   type ReportedToken,
   type RightsUpdate,
   type Role,
@@ -29,44 +27,31 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
-import type { Requester } from '../requests/requester.js';
 import { openMembers, worthless } from '../rights/open-members.js';
-import { type Call, readJson } from './call.js';
+import type { Call } from './call.js';
 import { type Mutation, readMutation } from './mutations.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { bad } from './query.js';
 import { type Answer, jsonAnswer } from './respond.js';
 
-export async function getAuth(requester: Requester, call: Call, rawQuery: string): Promise<Answer> {
-  const query = new Query(rawQuery, ['tokens', 'consistency']);
+export async function getAuth(call: Call): Promise<Answer> {
+  const query = call.query('tokens', 'consistency');
   const list = query.flag('tokens');
-  const response = await requester.request({
-    type: 'auth',
-    timeoutMs: timeoutOf(call.request),
-    consistency: query.consistency(),
-    list,
-  });
-  return jsonAnswer(200, reportJson(mustBe(response, 'auth').report, list));
+  const { report } = await call.read('auth', { type: 'auth', consistency: query.consistency(), list });
+  return jsonAnswer(200, reportJson(report, list));
 }
 
 export async function postAuth(
-  requester: Requester,
   call: Call,
   { members, needsToken }: Pick<ReplicaStatus, 'members' | 'needsToken'>,
 ): Promise<Answer> {
-  const send = readMutation(requester, call.request);
-  const mutation = readChange(await readJson(call));
+  const send = readMutation(call);
+  const body = new JsonObject(await call.json(), 'request', '');
+  const mutation = readOne(body);
+  body.end('one of enable, disable, create, update, rotate, revoke');
   // Where rights are on, the state refuses. A stranger must not make this replica connect to others.
   const open = mutation.type === 'auth-enable' && !needsToken ? await openMembers(members) : [];
-  if (open.length > 0) throw new KvdError('KVD_BAD_REQUEST', worthless(open));
+  if (open.length > 0) throw bad(worthless(open));
   return send(mutation);
-}
-
-function readChange(json: unknown): Mutation {
-  const body = new JsonObject(json, 'request', '');
-  const change = readOne(body);
-  body.end('one of enable, disable, create, update, rotate, revoke');
-  return change;
 }
 
 function readOne(body: JsonObject): Mutation {
@@ -113,12 +98,10 @@ function readUpdate(fields: JsonObject): Mutation {
 
 function readRights(fields: JsonObject): RightsUpdate {
   const prefixes = (access: Grant['access']): Grant[] =>
-    fields.has(access)
-      ? readArray(fields.take(access), fields.at(access), (prefix, path) => ({
-          access,
-          prefix: new JsonObject({ prefix }, path).bytes('prefix'),
-        }))
-      : [];
+    listIn(fields, access, (prefix, path) => ({
+      access,
+      prefix: new JsonObject({ prefix }, path).bytes('prefix'),
+    }));
   return {
     admin: fields.take('admin') === true,
     grants: [...prefixes('read'), ...prefixes('write')],
@@ -129,22 +112,15 @@ function readRights(fields: JsonObject): RightsUpdate {
 
 /** Absent if there are none, since older members do not know them. */
 function readMore(fields: JsonObject): { readonly more?: MoreRights } {
-  const ranges = fields.has('ranges')
-    ? readArray(fields.take('ranges'), fields.at('ranges'), (range, path) =>
-        readRange(new JsonObject(range, path)),
-      )
-    : [];
-  const roles = fields.has('roles')
-    ? readArray(fields.take('roles'), fields.at('roles'), (role, path) =>
-        typeof role === 'string' ? role : refuseAt(path, 'must be text'),
-      )
-    : [];
+  const ranges = listIn(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
+  const roles = listIn(fields, 'roles', asText);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };
 }
 
 function readRange(fields: JsonObject): RangeGrant {
   const access = fields.take('access');
-  if (!isRangeAccess(access)) return refuseAt(fields.at('access'), 'must be read, write or write-only');
+  if (access !== 'read' && access !== 'write' && access !== 'write-only')
+    return refuseAt(fields.at('access'), 'must be read, write or write-only');
   const [from, to] = [fields.bytes('from'), fields.bytes('to')];
   fields.end('access, from, to');
   if (to.length > 0 && Buffer.compare(from, to) >= 0)
@@ -152,13 +128,17 @@ function readRange(fields: JsonObject): RangeGrant {
   return { access, from, to };
 }
 
-function isRangeAccess(access: unknown): access is RangeAccess {
-  return access === 'read' || access === 'write' || access === 'write-only';
+/** A list that is not given is empty. */
+function listIn<T>(fields: JsonObject, name: string, read: (item: unknown, path: string) => T): T[] {
+  return fields.has(name) ? readArray(fields.take(name), fields.at(name), read) : [];
 }
 
 function readText(fields: JsonObject, name: string): string {
-  const text = fields.take(name);
-  return typeof text === 'string' ? text : refuseAt(fields.at(name), 'must be text');
+  return asText(fields.take(name), fields.at(name));
+}
+
+function asText(text: unknown, path: string): string {
+  return typeof text === 'string' ? text : refuseAt(path, 'must be text');
 }
 
 function readId(fields: JsonObject): TokenId {

@@ -6,10 +6,10 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { KvdError } from '@kvd/protocol';
+import { MIB } from '../basics.js';
 import { tokenOf } from '../rights/identity.js';
 import { Gate } from './gate.js';
 
-const MIB = 1024 * 1024;
 const ROOM_BYTES = 256 * MIB;
 const WAIT_MS = 10_000;
 /** A body that has not grown beyond this needs no room. */

@@ -1,37 +1,114 @@
-/** Defines a request as the routes get it, and reads its body as JSON. */
+/** A request as the routes get it: what the client has sent, and the replica that is asked in its name. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { KvdError, parseJson, readPlainText, TextError, type TokenId } from '@kvd/protocol';
+import type { Socket } from 'node:net';
+import {
+  ERRORS,
+  JsonObject,
+  KvdError,
+  parseJson,
+  readPlainText,
+  type Request,
+  type Response,
+  TextError,
+  type TokenId,
+} from '@kvd/protocol';
+import { messageOf } from '../basics.js';
+import type { Requester } from '../requests/requester.js';
 import { readBody } from './body.js';
-
-export interface Call {
-  readonly request: IncomingMessage;
-  readonly response: ServerResponse;
-  /** The client sent "Expect: 100-continue". */
-  readonly expectsContinue: boolean;
-}
-
-/** A request that has found its path. */
-export interface RoutedCall extends Call {
-  /** What the path says of one key or id, percent-encoded. */
-  readonly rawKey: string;
-  readonly rawQuery: string;
-  readonly token: TokenId;
-}
+import { bad, Query, timeoutOf } from './query.js';
+import { type Answer, sendAnswer } from './respond.js';
+import * as v from 'valibot';
 
 const SMALL_BODY_BYTES_MAX = 64 * 1024;
 
-/** @throws KvdError KVD_BAD_REQUEST when the body is not JSON; else as readBody */
-export async function readJson(
-  call: Call,
-  bytesMax = SMALL_BODY_BYTES_MAX,
-  parse = parseJson,
-): Promise<unknown> {
-  const body = await readBody(call.request, call.response, bytesMax, call.expectsContinue);
-  try {
-    return parse(readPlainText(body));
-  } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
-    const what = error instanceof TextError ? 'the body' : 'the body is not JSON';
-    throw new KvdError('KVD_BAD_REQUEST', `${what}: ${why}`);
+type Success = Exclude<Response, { type: 'error' }>;
+
+/** A read whose time is that of the call, and which is linearizable, unless it says otherwise. */
+type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'> & Partial<R> : never;
+
+export class Call {
+  constructor(
+    readonly request: IncomingMessage,
+    readonly response: ServerResponse,
+    /** The client sent "Expect: 100-continue". */
+    readonly expectsContinue: boolean,
+    /** Asks with the token that came with the request. */
+    readonly requester: Requester,
+    /** What the path says of one key or id, percent-encoded. */
+    readonly rawKey: string,
+    public rawQuery: string,
+  ) {}
+
+  get token(): TokenId {
+    return this.requester.token;
   }
+
+  get remoteAddress(): string {
+    return this.request.socket.remoteAddress ?? '';
+  }
+
+  get timeoutMs(): number {
+    return timeoutOf(this.request);
+  }
+
+  /** @throws KvdError KVD_BAD_REQUEST: it has a parameter that is not known */
+  query(...known: readonly string[]): Query {
+    return new Query(this.rawQuery, known);
+  }
+
+  body(bytesMax: number): Promise<Buffer> {
+    return readBody(this.request, this.response, bytesMax, this.expectsContinue);
+  }
+
+  /** @throws KvdError KVD_BAD_REQUEST when the body is not JSON; else as readBody */
+  async json(bytesMax = SMALL_BODY_BYTES_MAX, parse = parseJson): Promise<unknown> {
+    const body = await this.body(bytesMax);
+    try {
+      return parse(readPlainText(body));
+    } catch (error) {
+      throw bad(`${error instanceof TextError ? 'the body' : 'the body is not JSON'}: ${messageOf(error)}`);
+    }
+  }
+
+  /** The body, which must be a JSON object. */
+  async fields(): Promise<JsonObject> {
+    return new JsonObject(await this.json(), 'the body', '');
+  }
+
+  /** Asks the replica. With `client` it gives up when that has hung up. @throws KvdError as mustBe() */
+  async read<Type extends Success['type']>(
+    type: Type,
+    read: Read,
+    client?: Socket,
+  ): Promise<Extract<Success, { type: Type }>> {
+    const request = { timeoutMs: this.timeoutMs, consistency: 'linearizable', ...read } as Request;
+    return mustBe(await this.requester.request(request, client), type);
+  }
+
+  send(answer: Answer): void {
+    sendAnswer(this.request, this.response, answer);
+  }
+}
+
+export function fitting<T>(schema: v.GenericSchema<unknown, T>, body: unknown, hint = ''): T {
+  const parsed = v.safeParse(schema, body);
+  if (parsed.success) return parsed.output;
+  const [issue] = parsed.issues;
+  throw bad(`${v.getDotPath(issue) ?? 'the body'}: ${issue.message}${hint}`);
+}
+
+/**
+ * Returns the response if it has this type. @throws KvdError when the read failed. Its outcome is never
+ * unknown, because reads change nothing.
+ */
+export function mustBe<Type extends Success['type']>(
+  response: Response,
+  type: Type,
+): Extract<Success, { type: Type }> {
+  if (response.type === 'error') {
+    const { code, message } = response;
+    throw new KvdError(ERRORS[code].httpStatus === 504 ? 'KVD_TIMEOUT' : code, message, 'not-done');
+  }
+  if (response.type !== type) throw new Error(`a read was answered with "${response.type}", not "${type}"`);
+  return response as Extract<Success, { type: Type }>;
 }

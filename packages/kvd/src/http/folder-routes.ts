@@ -2,23 +2,12 @@
  * GET /v1/folders shows keys as if they were paths: those directly in a folder, and one line for each folder in
  * it. What is inside of a folder is skipped, so that the cost does not depend on how many keys it has.
  */
-import {
-  bytesField,
-  type Entry,
-  entryJson,
-  KvdError,
-  prefixEnd,
-  type ScanPage,
-  type ScanRequest,
-} from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
+import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import { asBuffer } from '@kvd/store';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
-import { readOn } from './scan-routes.js';
-
-const KNOWN = ['prefix', 'delimiter', 'from', 'to', 'limit', 'revision', 'consistency'];
+import { bad } from './query.js';
+import { askedIn, readOn, scanOf } from './scan-routes.js';
 
 /**
  * After the end of a large folder, few keys are read next, since they may be in another folder. If a page showed
@@ -38,35 +27,20 @@ interface Asked {
   readonly limit: number;
 }
 
-export async function folders(requester: Requester, call: Call, rawQuery: string): Promise<void> {
-  const asked = readFolders(call, rawQuery);
-  const page = mustBe(await requester.request(asked.scan), 'page');
-  const headers = { 'Kvd-Revision': String(page.revision) };
-  await sendJsonLines(call.request, call.response, headers, () => linesOf(requester, asked, page));
-}
-
-function readFolders({ request }: Call, rawQuery: string): Asked {
-  const query = new Query(rawQuery, KNOWN);
-  const delimiter = Buffer.from(query.bytes('delimiter') ?? '/');
-  if (delimiter.length === 0) throw new KvdError('KVD_BAD_REQUEST', 'the delimiter is empty');
-  const scan: ScanRequest = {
-    type: 'scan',
-    timeoutMs: timeoutOf(request),
-    consistency: query.consistency(),
-    ...query.range(),
-    limit: PAGE_MIN,
-    keysOnly: true,
-    countOnly: false,
-    revision: query.revision(),
-    reverse: false,
-  };
+export async function folders(call: Call): Promise<void> {
+  const query = call.query('prefix', 'delimiter', 'from', 'to', 'limit', 'revision', 'consistency');
+  const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
+  if (delimiter.length === 0) throw bad('the delimiter is empty');
+  const scan = scanOf(call, { ...askedIn(query), limit: PAGE_MIN, keysOnly: true });
   const limit = query.limit() || Number.POSITIVE_INFINITY;
-  return { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
+  const asked = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
+  const page = await call.read('page', scan);
+  await sendJsonLines(call, page.revision, () => linesOf(call, asked, page));
 }
 
 /** Yields what is in the folder. If the limit leaves something out, the last line says where to go on. */
 async function* linesOf(
-  requester: Requester,
+  call: Call,
   { scan, start, delimiter, limit }: Asked,
   firstPage: ScanPage,
 ): AsyncGenerator<Iterable<object>> {
@@ -104,7 +78,7 @@ async function* linesOf(
     if (page.next === null || isLast) return;
     size = found > 1 ? Math.min(size * 2, PAGE_MAX) : PAGE_MIN;
     const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
-    page = await readOn(requester, { ...scan, from, limit: size, revision: page.revision });
+    page = await readOn(call, { ...scan, from, limit: size, revision: page.revision });
   }
 }
 
@@ -115,6 +89,6 @@ function isBeyond(after: Uint8Array, { to }: ScanRequest): boolean {
 
 /** The folder that has the key, with its delimiter; null: the key is in none. */
 function folderOf({ key }: Entry, start: number, delimiter: Buffer): Uint8Array | null {
-  const at = Buffer.from(key.buffer, key.byteOffset, key.byteLength).indexOf(delimiter, start);
+  const at = asBuffer(key).indexOf(delimiter, start);
   return at < 0 ? null : key.subarray(0, at + delimiter.length);
 }

@@ -3,35 +3,18 @@
  * of revisions, or the newest first. POST /v1/compact sets how much of that the cluster keeps.
  */
 import {
-  type Command,
   type HistoryBackRequest,
   type HistoryPage,
   type HistoryRequest,
-  JsonObject,
-  KvdError,
   type Revision,
   type RevisionEvents,
   revisionJson,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { type Call, readJson } from './call.js';
+import { compacted } from '@kvd/store';
+import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { type Mutation, readMutation, repeatable } from './mutations.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { readMutation, repeatable } from './mutations.js';
 import type { Answer } from './respond.js';
-
-const KNOWN = [
-  'key',
-  'prefix',
-  'from',
-  'to',
-  'from_revision',
-  'to_revision',
-  'limit',
-  'reverse',
-  'consistency',
-];
 
 interface Asked {
   readonly request: HistoryRequest | HistoryBackRequest;
@@ -40,24 +23,22 @@ interface Asked {
   readonly newest: Revision;
 }
 
-export async function history(requester: Requester, call: Call, rawQuery: string): Promise<void> {
-  const asked = readHistory(call, rawQuery);
-  const page = mustBe(await requester.request(asked.request), 'history');
-  const { revision, compactRevision } = page;
-  if (asked.oldest > 0 && asked.oldest <= compactRevision) {
-    const message = `revision ${asked.oldest} is compacted, the oldest that can be read is ${compactRevision + 1}`;
-    throw new KvdError('KVD_COMPACTED', message);
-  }
-  const headers = { 'Kvd-Revision': String(revision), 'Kvd-Compact-Revision': String(compactRevision) };
-  await sendJsonLines(call.request, call.response, headers, () => linesOf(requester, asked, page));
-}
-
-function readHistory(call: Call, rawQuery: string): Asked {
-  const query = new Query(rawQuery, KNOWN);
-  const oldest = query.wholeNumber('from_revision', 1, Number.MAX_SAFE_INTEGER) ?? 0;
+export async function history(call: Call): Promise<void> {
+  const query = call.query(
+    'key',
+    'prefix',
+    'from',
+    'to',
+    'from_revision',
+    'to_revision',
+    'limit',
+    'reverse',
+    'consistency',
+  );
+  const oldest = query.wholeNumber('from_revision') ?? 0;
   const newest = query.wholeNumber('to_revision', 1, Number.MAX_SAFE_INTEGER - 1);
   const common = {
-    timeoutMs: timeoutOf(call.request),
+    timeoutMs: call.timeoutMs,
     consistency: query.consistency(),
     ...query.keyOrRange(),
     limit: query.limit(),
@@ -69,7 +50,13 @@ function readHistory(call: Call, rawQuery: string): Asked {
         before: { revision: newest === undefined ? 0 : newest + 1, index: 0 },
       }
     : { ...common, type: 'history', start: { revision: oldest, index: 0 } };
-  return { request, oldest, newest: newest ?? Number.POSITIVE_INFINITY };
+  const page = await call.read('history', request);
+  const { revision, compactRevision } = page;
+  if (oldest > 0 && oldest <= compactRevision) throw compacted(oldest, compactRevision + 1);
+  const asked = { request, oldest, newest: newest ?? Number.POSITIVE_INFINITY };
+  await sendJsonLines(call, revision, () => linesOf(call, asked, page), {
+    'Kvd-Compact-Revision': String(compactRevision),
+  });
 }
 
 /**
@@ -77,7 +64,7 @@ function readHistory(call: Call, rawQuery: string): Asked {
  * it could take any amount of memory. It counts once against the limit and comes whole.
  */
 async function* linesOf(
-  requester: Requester,
+  call: Call,
   { request, oldest, newest }: Asked,
   firstPage: HistoryPage,
 ): AsyncGenerator<Iterable<object>> {
@@ -104,7 +91,7 @@ async function* linesOf(
     if ((left === 0 && !isSplit) || isBeyond) return;
     const limit = request.limit === 0 ? 0 : left + 1;
     const place = request.type === 'history' ? { ...request, start: next } : { ...request, before: next };
-    page = mustBe(await requester.request({ ...place, limit }), 'history');
+    page = await call.read('history', { ...place, limit });
   }
 }
 
@@ -112,24 +99,17 @@ async function* linesOf(
  * With {"revision":N} it deletes the history up to that revision now. With {"keepRevisions":N,"keepMs":M} it
  * sets what is kept from now on.
  */
-export async function postCompact(requester: Requester, call: Call): Promise<Answer> {
-  const mutate = readMutation(requester, call.request);
-  const command = readCompact(await readJson(call));
-  return command.type === 'compact' ? repeatable(requester, call.request, command) : mutate(command);
-}
-
-function readCompact(
-  json: unknown,
-): Extract<Command, { type: 'compact' }> | Extract<Mutation, { type: 'set-retention' }> {
+export async function postCompact(call: Call): Promise<Answer> {
+  const mutate = readMutation(call);
   const known = 'revision, or keepRevisions and keepMs';
-  const fields = new JsonObject(json, 'the body', '');
+  const fields = await call.fields();
   if (!fields.has('keepRevisions') && !fields.has('keepMs')) {
     const revision = fields.wholeNumber('revision');
     fields.end(known);
-    return { type: 'compact', revision };
+    return repeatable(call, { type: 'compact', revision });
   }
   const bound = (name: string): number => (fields.has(name) ? fields.wholeNumber(name) : 0);
-  const [keepRevisions = 0, keepMs = 0] = ['keepRevisions', 'keepMs'].map(bound);
+  const retention = { keepRevisions: bound('keepRevisions'), keepMs: bound('keepMs') };
   fields.end(known);
-  return { type: 'set-retention', keepRevisions, keepMs };
+  return mutate({ type: 'set-retention', ...retention });
 }

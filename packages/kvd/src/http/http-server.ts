@@ -11,18 +11,19 @@ import {
 } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { ANY_TOKEN, hasRoomFor, Holdings, KvdError, type TokenId } from '@kvd/protocol';
+import { ANY_TOKEN, KvdError, type TokenId } from '@kvd/protocol';
 import { RefusalLog } from '@kvd/transport';
+import { Shares } from '../basics.js';
 import type { Connections } from '../network/connections.js';
 import type { HostPort } from '../options/addresses.js';
-import { type AdmissionRules, admitRequest, whyNoWebSocket } from './admission.js';
 import { tokenOf } from '../rights/identity.js';
 import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
+import { type AdmissionRules, admitRequest, whyNoWebSocket } from './admission.js';
 import { Gate } from './gate.js';
 import { allOver, Exchange, Line } from './line.js';
-import { badHttp, refuse, type Refusal } from './refuse.js';
+import { badHttp, type Refusal, refuse } from './refuse.js';
 import { answerTo, sendAnswer } from './respond.js';
 import { type HttpTargets, route } from './router.js';
 import { turnOfLongAnswers } from './turns.js';
@@ -123,15 +124,15 @@ export class HttpServer {
   readonly #sockets = new Map<Socket, Line>();
   readonly #listings: Gate;
   readonly #refusals: RefusalLog;
-  /** How many requests of each token are under way. */
-  readonly #requestsOf = new Holdings();
-  #entered = 0;
+  /** The requests under way of clients that may ask. */
+  readonly #entered: Shares;
   #active = 0;
   #dropped = 0;
 
   constructor(ports: HttpServerPorts, limits: HttpLimits = DEFAULT_HTTP_LIMITS) {
     this.#ports = ports;
     this.#limits = limits;
+    this.#entered = new Shares(limits.requests);
     this.#refusals = new RefusalLog((fields) => ports.log('warn', 'request-refused', fields));
     this.#listings = new Gate(
       limits.listings,
@@ -280,7 +281,7 @@ export class HttpServer {
       if (earlier.length > 0) await allOver(earlier);
       // The client has gone while it waited.
       if (request.socket.destroyed) return;
-      await route(this.#ports.targets, { request, response, expectsContinue }, (token) => {
+      await route(this.#ports.targets, request, response, expectsContinue, (token) => {
         this.#ports.connections?.know(request.socket, token);
         if (!ALWAYS.has(path)) this.#enter(exchange, token);
         const isLong = path === RESTORE || (exchange.isRead && isListing(path, request));
@@ -318,15 +319,10 @@ export class HttpServer {
    * Counts a request of a client that may ask. @throws KvdError KVD_OVERLOADED: the token has too many under way
    */
   #enter(exchange: Exchange, token: TokenId): void {
-    const { requests } = this.#limits;
-    if (!hasRoomFor(this.#requestsOf.of(token), this.#entered, requests))
-      throw new KvdError('KVD_OVERLOADED', `more than ${requests} requests at once`);
-    this.#entered += 1;
-    this.#requestsOf.add(token, 1);
-    exchange.whenOver(() => {
-      this.#entered -= 1;
-      this.#requestsOf.add(token, -1);
-    });
+    const entered = this.#entered;
+    if (!entered.hasRoom(token))
+      throw new KvdError('KVD_OVERLOADED', `more than ${entered.max} requests at once`);
+    exchange.whenOver(entered.take(token));
   }
 
   #fail(request: IncomingMessage, response: ServerResponse, error: unknown): void {

@@ -12,23 +12,16 @@ import {
   journalPrefix,
   type JournalRequest,
   type JournalsPage,
-  type JournalsRequest,
-  KvdError,
   readJournalOn,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { readBody } from './body.js';
-import { percentDecode } from './bytes.js';
-import type { Call, RoutedCall } from './call.js';
-import { sendJsonLines } from './json-lines.js';
+import type { Call } from './call.js';
+import { type Lines, sendJsonLines } from './json-lines.js';
 import { readMutation } from './mutations.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { bad, percentDecode } from './query.js';
 import { type Answer, jsonAnswer } from './respond.js';
 import type { WatchStreams } from './watch-routes.js';
 
-const KNOWN = ['from', 'follow', 'limit', 'details', 'consistency'];
 const PAGE_ENTRIES = 512;
 /** A page of a reader that waits for new entries may take so long. */
 const FOLLOWING_MS = 60_000;
@@ -41,10 +34,10 @@ interface Asked {
 }
 
 /** POST /v1/journals/NAME: the body is the entry. */
-export async function appendEntry(requester: Requester, call: RoutedCall): Promise<Answer> {
+export async function appendEntry(call: Call): Promise<Answer> {
   const journal = nameOf(call.rawKey);
-  const mutate = readMutation(requester, call.request);
-  const value = await readBody(call.request, call.response, VALUE_BYTES_MAX, call.expectsContinue);
+  const mutate = readMutation(call);
+  const value = await call.body(VALUE_BYTES_MAX);
   const success = [{ type: 'append', journal, value }] as const;
   return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
     const [first] = result.type === 'txn' ? result.results : [];
@@ -54,41 +47,30 @@ export async function appendEntry(requester: Requester, call: RoutedCall): Promi
 }
 
 /** GET /v1/journals/NAME[?from=N][&follow][&limit=N][&details]. */
-export async function readEntries(
-  requester: Requester,
-  watches: WatchStreams,
-  call: Call,
-  rawName: string,
-  rawQuery: string,
-): Promise<void> {
-  const asked = readAsked(call, nameOf(rawName), rawQuery);
-  // HTTP/1.0 has no answers without an end.
-  if (asked.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
-    throw new KvdError('KVD_BAD_REQUEST', 'follow needs GET and HTTP/1.1');
-  if (asked.follow) watches.enter(call);
-  const first = mustBe(await requester.request(asked.request, call.request.socket), 'journal');
-  const headers = { 'Kvd-Revision': String(first.revision), 'X-Accel-Buffering': 'no' };
-  const pages = (): AsyncGenerator<JournalPage> => pagesOf(requester, watches, call, asked, first);
-  await sendJsonLines(call.request, call.response, headers, () => linesOf(pages(), asked, first.last));
-}
-
-function readAsked(call: Call, journal: string, rawQuery: string): Asked {
-  const query = new Query(rawQuery, KNOWN);
+export async function readEntries(call: Call, watches: WatchStreams): Promise<void> {
+  const journal = nameOf(call.rawKey);
+  const query = call.query('from', 'follow', 'limit', 'details', 'consistency');
   const limit = query.limit();
   const request: JournalRequest = {
     type: 'journal',
-    timeoutMs: timeoutOf(call.request),
+    timeoutMs: call.timeoutMs,
     consistency: query.consistency(),
     journal,
-    from: query.wholeNumber('from', 1, Number.MAX_SAFE_INTEGER) ?? 0,
+    from: query.wholeNumber('from') ?? 0,
     limit: Math.min(limit || PAGE_ENTRIES, PAGE_ENTRIES),
   };
-  return { request, limit, follow: query.flag('follow'), details: query.flag('details') };
+  const asked = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
+  // HTTP/1.0 has no answers without an end.
+  if (asked.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
+    throw bad('follow needs GET and HTTP/1.1');
+  if (asked.follow) watches.enter(call);
+  const first = await call.read('journal', request, call.request.socket);
+  const lines: Lines = () => linesOf(pagesOf(watches, call, asked, first), asked, first.last);
+  await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
 }
 
 /** As readJournal() of the client: read-journal.ts says why nothing is missed, and nothing comes twice. */
 async function* pagesOf(
-  requester: Requester,
   watches: WatchStreams,
   call: Call,
   { request, follow }: Asked,
@@ -118,8 +100,8 @@ async function* pagesOf(
       if (response.destroyed) return;
     }
     const how = follow ? ({ timeoutMs: FOLLOWING_MS, consistency: 'stale' } as const) : {};
-    const read = async (first: number): Promise<JournalPage> =>
-      mustBe(await requester.request({ ...request, ...how, from: first }, socket), 'journal');
+    const read = (first: number): Promise<JournalPage> =>
+      call.read('journal', { ...request, ...how, from: first }, socket);
     page = await readJournalOn(read, from, came);
   }
 }
@@ -140,32 +122,24 @@ async function* linesOf(
 }
 
 /** GET /v1/journals: a line for each journal. */
-export async function listJournals(requester: Requester, call: Call, rawQuery: string): Promise<void> {
-  const consistency = new Query(rawQuery, ['consistency']).consistency();
-  const timeoutMs = timeoutOf(call.request);
-  const request: JournalsRequest = { type: 'journals', timeoutMs, consistency, after: '' };
-  const first = mustBe(await requester.request(request), 'journals');
-  const headers = { 'Kvd-Revision': String(first.revision) };
-  await sendJsonLines(call.request, call.response, headers, () => listsOf(requester, request, first));
-}
-
-async function* listsOf(
-  requester: Requester,
-  request: JournalsRequest,
-  first: JournalsPage,
-): AsyncGenerator<Iterable<object>> {
-  let page = first;
-  for (;;) {
-    yield page.journals;
-    const after = page.journals.at(-1)?.name;
-    if (!page.more || after === undefined) return;
-    page = mustBe(await requester.request({ ...request, after }), 'journals');
-  }
+export async function listJournals(call: Call): Promise<void> {
+  const consistency = call.query('consistency').consistency();
+  const read = (after: string): Promise<JournalsPage> =>
+    call.read('journals', { type: 'journals', consistency, after });
+  const first = await read('');
+  await sendJsonLines(call, first.revision, async function* lines() {
+    for (let page = first; ; ) {
+      yield page.journals;
+      const last = page.journals.at(-1);
+      if (!page.more || last === undefined) return;
+      page = await read(last.name);
+    }
+  });
 }
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
 function nameOf(rawName: string): string {
-  const name = Buffer.from(percentDecode(rawName)).toString('utf8');
+  const name = percentDecode(rawName).toString();
   checkJournalName(name);
   return name;
 }

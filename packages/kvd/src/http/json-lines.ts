@@ -2,8 +2,10 @@
  * Sends answers of many JSON lines, of any length and no faster than the client reads. When something fails
  * in the middle, the connection breaks off, so that the answer does not look complete.
  */
-import type { IncomingMessage, ServerResponse } from 'node:http';
-import { COMMON_HEADERS, STALLED_ANSWER_MS } from './respond.js';
+import type { ServerResponse } from 'node:http';
+import type { Revision } from '@kvd/protocol';
+import type { Call } from './call.js';
+import { type Answer, COMMON_HEADERS, STALLED_ANSWER_MS } from './respond.js';
 import { turnOfLongAnswers } from './turns.js';
 
 const WRITE_BYTES = 64 * 1024;
@@ -21,16 +23,17 @@ export type Lines = () => Pages;
 type Line = object | string;
 type Pages = AsyncIterable<Iterable<Line>> | Iterable<Iterable<Line>>;
 
-/** Sends the lines. The status is 200, so everything must have been checked before. */
+/** Sends the lines, which are as of `revision`. The status is 200, so everything must have been checked before. */
 export async function sendJsonLines(
-  request: IncomingMessage,
-  response: ServerResponse,
-  moreHeaders: Readonly<Record<string, string>>,
+  { request, response }: Call,
+  revision: Revision | null,
   lines: Lines,
+  moreHeaders: Answer['headers'] = {},
 ): Promise<void> {
   const headers = {
     ...COMMON_HEADERS,
     'Content-Type': 'application/x-ndjson',
+    ...(revision !== null && { 'Kvd-Revision': String(revision) }),
     ...moreHeaders,
   };
   if (request.method === 'HEAD') response.writeHead(200, headers).end();
@@ -51,7 +54,7 @@ export async function sendJsonLines(
  */
 async function sendMeasured(
   response: ServerResponse,
-  headers: Readonly<Record<string, string>>,
+  headers: Answer['headers'],
   lines: Lines,
 ): Promise<void> {
   const kept: Buffer[] = [];
@@ -91,7 +94,8 @@ async function* piecesOf(pages: Pages): AsyncGenerator<Buffer> {
   }
 }
 
-async function writePiece(response: ServerResponse, piece: Buffer): Promise<void> {
+/** Writes a piece of a long answer, and waits for its next turn. */
+export async function writePiece(response: ServerResponse, piece: Buffer): Promise<void> {
   if (!response.write(piece)) await drained(response);
   await turnOfLongAnswers();
 }

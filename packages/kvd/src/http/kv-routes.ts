@@ -1,30 +1,31 @@
-/** Serves /v1/kv: reads and writes of single keys, conditional or not, and the deletion of a prefix. */
+/** Serves /v1/kv and /v1/txn: reads and writes of single keys, conditional or not, and the deletion of a prefix. */
 import {
   type Compare,
   type Entry,
   ERRORS,
   KEY_BYTES_MAX,
   KvdError,
+  parseOperationId,
+  parseTxnBody,
   prefixEnd,
-  type Revision,
+  readTxnJson,
+  refuseAt,
+  REQUEST_BYTES_MAX,
   resultJson,
+  type Revision,
   type TxnOperation,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { readBody } from './body.js';
-import { percentDecode } from './bytes.js';
-import type { RoutedCall } from './call.js';
-import { type Mutation, readMutation, type Success } from './mutations.js';
-import { idempotencyKeyOf, Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { type Call, mustBe } from './call.js';
+import { type Mutation, readMutation, repeatable, type Success } from './mutations.js';
+import { bad, idempotencyKeyOf, percentDecode, type Query } from './query.js';
 import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
+import { scanOf } from './scan-routes.js';
 
 function decodeKey(rawKey: string): Uint8Array {
   const key = percentDecode(rawKey);
   if (key.length === 0) {
-    const message = 'the key is empty; for the keys "." and ".." use /v1/kv?key=..';
-    throw new KvdError('KVD_BAD_REQUEST', message);
+    throw bad('the key is empty; for the keys "." and ".." use /v1/kv?key=..');
   }
   if (key.length > KEY_BYTES_MAX) {
     throw new KvdError(
@@ -36,16 +37,15 @@ function decodeKey(rawKey: string): Uint8Array {
 }
 
 /** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | ?keep_lease][&if_absent | &if_revision=N]. */
-export async function putKey(requester: Requester, call: RoutedCall): Promise<Answer> {
+export async function putKey(call: Call): Promise<Answer> {
   const key = decodeKey(call.rawKey);
-  const query = new Query(call.rawQuery, ['lease', 'keep_lease', 'if_absent', 'if_revision']);
+  const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision');
   const condition = readCondition(query);
   const lease = query.lease();
   const keepLease = query.flag('keep_lease');
-  if (keepLease && lease !== 0)
-    throw new KvdError('KVD_BAD_REQUEST', 'lease and keep_lease exclude each other');
-  const mutate = readMutation(requester, call.request);
-  const value = await readBody(call.request, call.response, VALUE_BYTES_MAX, call.expectsContinue);
+  if (keepLease && lease !== 0) throw bad('lease and keep_lease exclude each other');
+  const mutate = readMutation(call);
+  const value = await call.body(VALUE_BYTES_MAX);
   if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
   const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }) } as const;
   const command = conditional(key, condition, put);
@@ -53,10 +53,10 @@ export async function putKey(requester: Requester, call: RoutedCall): Promise<An
 }
 
 /** DELETE /v1/kv/KEY[?if_revision=N]. */
-export async function deleteKey(requester: Requester, call: RoutedCall): Promise<Answer> {
+export async function deleteKey(call: Call): Promise<Answer> {
   const key = decodeKey(call.rawKey);
-  const condition = readCondition(new Query(call.rawQuery, ['if_revision']));
-  const mutate = readMutation(requester, call.request);
+  const condition = readCondition(call.query('if_revision'));
+  const mutate = readMutation(call);
   if (condition === null) return mutate({ type: 'delete', key });
   const command = conditional(key, condition, { type: 'delete', key });
   return mutate(command, (result) =>
@@ -71,35 +71,28 @@ export async function deleteKey(requester: Requester, call: RoutedCall): Promise
  * DELETE /v1/kv?prefix=P[&limit=N]. With a limit it deletes the first N keys, and `more` says whether there
  * are others.
  */
-export async function deletePrefix(
-  requester: Requester,
-  { request }: RoutedCall,
-  rawQuery: string,
-): Promise<Answer> {
-  const query = new Query(rawQuery, ['prefix', 'limit']);
+export async function deletePrefix(call: Call): Promise<Answer> {
+  const query = call.query('prefix', 'limit');
   const from = query.bytes('prefix');
   if (from === undefined || from.length === 0) {
-    throw new KvdError('KVD_BAD_REQUEST', 'DELETE /v1/kv needs a prefix of at least one byte');
+    throw bad('DELETE /v1/kv needs a prefix of at least one byte');
   }
   const limit = query.limit();
   const to = prefixEnd(from);
-  const mutate = readMutation(requester, request);
+  const mutate = readMutation(call);
   if (limit === 0) {
     const answer = await mutate({ type: 'delete-range', from, to });
     return answer.status === ERRORS.KVD_TOO_LARGE.httpStatus
       ? errorAnswer('KVD_TOO_LARGE', TOO_MANY_KEYS)
       : answer;
   }
-  if (idempotencyKeyOf(request) !== undefined) {
+  if (idempotencyKeyOf(call.request) !== undefined) {
     // A repeated request would delete the next keys.
-    const message = 'a DELETE with a limit takes no Idempotency-Key: send it again until "more" is false';
-    throw new KvdError('KVD_BAD_REQUEST', message);
+    throw bad('a DELETE with a limit takes no Idempotency-Key: send it again until "more" is false');
   }
-  const count = { type: 'scan', keysOnly: true, countOnly: true, revision: 0, reverse: false } as const;
-  const timeoutMs = timeoutOf(request);
-  const { next } = mustBe(
-    await requester.request({ ...count, timeoutMs, consistency: 'linearizable', from, to, limit }),
+  const { next } = await call.read(
     'page',
+    scanOf(call, { from, to, limit, keysOnly: true, countOnly: true }),
   );
   return mutate({ type: 'delete-range', from, to: next ?? to }, (result) => {
     const { revision, deleted } = result as Extract<Success, { type: 'deleted' }>;
@@ -111,20 +104,13 @@ const TOO_MANY_KEYS =
   'more than 100,000 keys or 64 MiB have this prefix, and nothing was deleted. &limit=10000 deletes the first 10,000 ' +
   'of them; repeat it until the answer says "more":false';
 
-export async function getKey(requester: Requester, call: RoutedCall): Promise<Answer> {
+export async function getKey(call: Call): Promise<Answer> {
   const key = decodeKey(call.rawKey);
-  const query = new Query(call.rawQuery, ['consistency', 'revision']);
+  const query = call.query('consistency', 'revision');
   const consistency = query.consistency();
   const revision = query.revision();
-  const timeoutMs = timeoutOf(call.request);
-  const { entry } = mustBe(
-    await requester.request(
-      { type: 'get', timeoutMs, consistency, key, revision },
-      undefined,
-      call.request.socket,
-    ),
-    'entry',
-  );
+  const asked = { type: 'get', timeoutMs: call.timeoutMs, consistency, key, revision } as const;
+  const { entry } = mustBe(await call.requester.request(asked, undefined, call.request.socket), 'entry');
   if (entry !== null) return entryAnswer(entry);
   return errorAnswer('KVD_NOT_FOUND', `there ${revision === 0 ? 'is' : 'was'} no such key`);
 }
@@ -146,10 +132,10 @@ function entryAnswer(entry: Entry): Answer {
 
 /** The revision that the key must have. 0: it must be absent. Null: there is no condition. */
 function readCondition(query: Query): Revision | null {
-  const revision = query.wholeNumber('if_revision', 0, Number.MAX_SAFE_INTEGER);
+  const revision = query.wholeNumber('if_revision', 0);
   if (!query.flag('if_absent')) return revision ?? null;
   if (revision !== undefined) {
-    throw new KvdError('KVD_BAD_REQUEST', 'if_absent and if_revision exclude each other');
+    throw bad('if_absent and if_revision exclude each other');
   }
   return 0;
 }
@@ -169,4 +155,27 @@ function tellConditional(
   if (result.succeeded) return jsonAnswer(200, tell(result));
   const why = condition === 0 ? 'the key exists' : `the key was not last changed by revision ${condition}`;
   return errorAnswer('KVD_CONDITION_FALSE', why);
+}
+
+// POST /v1/txn runs a transaction written in JSON. POST /v1/outcome tells what became of a request.
+// docs/TRANSACTIONS.md and docs/ERRORS.md describe them.
+
+/** JSON is longer than the request that it becomes, which has its own limit. */
+const TXN_BODY_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
+
+export async function postTxn(call: Call): Promise<Answer> {
+  const mutate = readMutation(call);
+  const parts = readTxnJson(await call.json(TXN_BODY_BYTES_MAX, parseTxnBody));
+  return mutate({ type: 'txn', ...parts });
+}
+
+export async function postOutcome(call: Call): Promise<Answer> {
+  const fields = await call.fields();
+  const idempotencyKey = fields.hasBytes('idempotencyKey') ? fields.bytes('idempotencyKey') : null;
+  const operation = idempotencyKey ?? fields.take('operation');
+  fields.end('operation or idempotencyKey');
+  if (idempotencyKey !== null) return repeatable(call, { type: 'keyed-outcome', idempotencyKey });
+  const id = typeof operation === 'string' ? parseOperationId(operation) : null;
+  if (id === null) refuseAt('operation', 'must be SESSION.NUMBER, or there must be an idempotencyKey');
+  return repeatable(call, { type: 'outcome', ...id });
 }

@@ -1,26 +1,23 @@
 /** Serves /v1/leases: grants, renews, shows, lists and revokes leases. */
 import {
-  JsonObject,
+  type JsonObject,
   KvdError,
   type LeaseId,
-  type LeasesPage,
-  type LeasesRequest,
   leaseJson,
+  type LeasesPage,
   parseLease,
   refuseAt,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { type RoutedCall, type Call, readJson } from './call.js';
+import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation, repeatable } from './mutations.js';
-import { leaseOf, Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { leaseOf } from './query.js';
 import { type Answer, jsonAnswer } from './respond.js';
 
 /** POST /v1/leases {"ttlMs":N}, with "lease":"ID" to choose the id. */
-export async function grantLease(requester: Requester, call: Call): Promise<Answer> {
-  const mutate = readMutation(requester, call.request);
-  const fields = new JsonObject(await readJson(call), 'the body', '');
+export async function grantLease(call: Call): Promise<Answer> {
+  const mutate = readMutation(call);
+  const fields = await call.fields();
   const ttlMs = fields.wholeNumber('ttlMs');
   const id = fields.has('lease') ? readLeaseId(fields) : undefined;
   fields.end('ttlMs, lease');
@@ -36,61 +33,52 @@ function readLeaseId(fields: JsonObject): bigint {
 }
 
 /** GET /v1/leases: a line for each lease, without its keys. */
-export async function listLeases(requester: Requester, call: Call, rawQuery: string): Promise<void> {
-  const first = readLeases(call, rawQuery, 0);
-  const page = mustBe(await requester.request(first), 'leases');
-  const headers = { 'Kvd-Revision': String(page.revision) };
-  const pages = linesOf(requester, first, page);
+export async function listLeases(call: Call): Promise<void> {
+  const first = await readLeases(call, 0, 0);
+  async function* lines(): AsyncGenerator<readonly object[]> {
+    for (let page = first; ; ) {
+      yield page.leases.map((lease) => leaseJson(lease, false));
+      const last = page.leases.at(-1);
+      if (!page.more || last === undefined) return;
+      page = await readLeases(call, 0, last.lease);
+    }
+  }
+  if (call.request.httpVersionMinor > 0) return sendJsonLines(call, first.revision, lines);
   // An HTTP/1.0 client needs the whole answer's length first. The lines are kept meanwhile: made again, they
   // would show less time left.
-  const lines = call.request.httpVersionMinor === 0 ? await allOf(pages) : pages;
-  await sendJsonLines(call.request, call.response, headers, () => lines);
+  const pages: (readonly object[])[] = [];
+  for await (const page of lines()) pages.push(page);
+  return sendJsonLines(call, first.revision, () => pages);
 }
 
 /** GET /v1/leases/ID: one lease with its keys. */
-export async function showLease(requester: Requester, call: RoutedCall, rawQuery: string): Promise<Answer> {
-  const asked = readLeases(call, rawQuery, leaseOf(call.rawKey));
-  const { leases, more } = mustBe(await requester.request(asked), 'leases');
+export async function showLease(call: Call): Promise<Answer> {
+  const id = leaseOf(call.rawKey);
+  const { leases, more } = await readLeases(call, id, 0);
   const [lease] = leases;
   if (lease === undefined) {
-    const message = `lease ${asked.lease} has expired, was revoked or never was`;
+    const message = `lease ${id} has expired, was revoked or never was`;
     throw new KvdError('KVD_LEASE_NOT_FOUND', message);
   }
   return jsonAnswer(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
 }
 
 /** DELETE /v1/leases/ID: ends the lease and deletes its keys. */
-export function revokeLease(requester: Requester, call: RoutedCall): Promise<Answer> {
+export function revokeLease(call: Call): Promise<Answer> {
   const lease = leaseOf(call.rawKey);
-  return readMutation(requester, call.request)({ type: 'lease-revoke', lease });
+  return readMutation(call)({ type: 'lease-revoke', lease });
 }
 
 /** POST /v1/leases/ID/keep-alive. */
-export function keepLeaseAlive(requester: Requester, call: RoutedCall): Promise<Answer> {
-  return repeatable(requester, call.request, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
+export function keepLeaseAlive(call: Call): Promise<Answer> {
+  return repeatable(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
 }
 
-function readLeases(call: Call, rawQuery: string, lease: LeaseId): LeasesRequest {
-  const consistency = new Query(rawQuery, ['consistency']).consistency();
-  return { type: 'leases', timeoutMs: timeoutOf(call.request), consistency, lease, after: 0 };
-}
-
-async function allOf<T>(parts: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = [];
-  for await (const part of parts) all.push(part);
-  return all;
-}
-
-async function* linesOf(
-  requester: Requester,
-  first: LeasesRequest,
-  firstPage: LeasesPage,
-): AsyncGenerator<Iterable<object>> {
-  let page = firstPage;
-  for (;;) {
-    yield page.leases.map((lease) => leaseJson(lease, false));
-    const after = page.leases.at(-1)?.lease;
-    if (!page.more || after === undefined) return;
-    page = mustBe(await requester.request({ ...first, after }), 'leases');
-  }
+function readLeases(call: Call, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {
+  return call.read('leases', {
+    type: 'leases',
+    consistency: call.query('consistency').consistency(),
+    lease,
+    after,
+  });
 }

@@ -5,9 +5,8 @@
 import type { ServerResponse } from 'node:http';
 import { KvdError, type Refusal, type TokenId } from '@kvd/protocol';
 import type { LiveHub, LiveSink } from '../live/live-hub.js';
-import { tokenOf } from '../rights/identity.js';
 import type { Call } from './call.js';
-import { Query } from './query.js';
+import { EVENT_STREAM_HEADERS } from './respond.js';
 
 const STREAMS_MAX = 16;
 /** The most bytes that wait for one client. A replica tells a few hundred KB a second at most. */
@@ -18,71 +17,54 @@ const STALLED_MS = 30_000;
 const JUDGE_MS = 5_000;
 
 export class LiveStreams {
-  readonly #hub: LiveHub;
-  readonly #refusalOf: (token: TokenId) => Refusal | null | Promise<Refusal | null>;
-  readonly #replicaId: number;
-
-  /** @param refusalOf why the token may not watch any more; null: it may */
   constructor(
-    hub: LiveHub,
-    replicaId: number,
-    refusalOf: (token: TokenId) => Refusal | null | Promise<Refusal | null>,
-  ) {
-    this.#hub = hub;
-    this.#refusalOf = refusalOf;
-    this.#replicaId = replicaId;
-  }
+    private readonly hub: LiveHub,
+    private readonly replicaId: number,
+    /** Why the token may not watch any more; null: it may. */
+    private readonly refusalOf: (token: TokenId) => Refusal | null | Promise<Refusal | null>,
+  ) {}
 
   /** Answers until either end closes the stream. The caller has checked the rights. */
-  serve({ request, response }: Call, rawQuery: string): void {
-    new Query(rawQuery, []);
-    if (this.#hub.watchers >= STREAMS_MAX)
+  serve({ response, token }: Call): void {
+    if (this.hub.watchers >= STREAMS_MAX)
       throw new KvdError('KVD_OVERLOADED', `more than ${STREAMS_MAX} watch this replica at work`);
-    response.writeHead(200, {
-      'Content-Type': 'text/event-stream',
-      'Cache-Control': 'no-store',
-      // Otherwise nginx holds events back until it has some KiB.
-      'X-Accel-Buffering': 'no',
-      'X-Content-Type-Options': 'nosniff',
-    });
-    const stream = new LiveStream(response, this.#replicaId);
-    const judge = setInterval(() => void this.#judge(stream, tokenOf(request)), JUDGE_MS);
+    response.writeHead(200, EVENT_STREAM_HEADERS);
+    const stream = new LiveStream(response, this.replicaId);
+    const judge = setInterval(() => void this.#judge(stream, token), JUDGE_MS);
     response.once('close', () => {
       clearInterval(judge);
-      this.#hub.close(stream);
+      this.hub.close(stream);
     });
-    this.#hub.open(stream);
+    this.hub.open(stream);
   }
 
   async #judge(stream: LiveStream, token: TokenId): Promise<void> {
-    const refusal = await this.#refusalOf(token);
+    const refusal = await this.refusalOf(token);
     if (refusal !== null) stream.end(refusal.code, refusal.message);
   }
 }
 
 class LiveStream implements LiveSink {
-  readonly #response: ServerResponse;
-  readonly #replicaId: number;
   #missed = 0;
   #fullSinceMs: number | null = null;
 
-  constructor(response: ServerResponse, replicaId: number) {
-    this.#response = response;
-    this.#replicaId = replicaId;
-  }
+  constructor(
+    private readonly response: ServerResponse,
+    private readonly replicaId: number,
+  ) {}
 
   tell(event: string, json: string): void {
-    const { destroyed, writableEnded, writableLength } = this.#response;
+    const { destroyed, writableEnded, writableLength } = this.response;
     if (destroyed || writableEnded) return;
     if (writableLength > WAITING_BYTES_MAX) {
       this.#missed += 1;
       this.#fullSinceMs ??= performance.now();
-      if (performance.now() - this.#fullSinceMs > STALLED_MS) this.#response.destroy();
+      if (performance.now() - this.#fullSinceMs > STALLED_MS) this.response.destroy();
       return;
     }
     this.#fullSinceMs = null;
     if (this.#missed > 0) {
-      const lost = { replica: this.#replicaId, count: this.#missed };
+      const lost = { replica: this.replicaId, count: this.#missed };
       this.#missed = 0;
       this.#write('lost', JSON.stringify(lost));
     }
@@ -90,11 +72,11 @@ class LiveStream implements LiveSink {
   }
 
   end(code: string, message: string): void {
-    if (this.#response.destroyed || this.#response.writableEnded) return;
-    this.#response.end(`event: ended\ndata: ${JSON.stringify({ code, message })}\n\n`);
+    if (this.response.destroyed || this.response.writableEnded) return;
+    this.response.end(`event: ended\ndata: ${JSON.stringify({ code, message })}\n\n`);
   }
 
   #write(event: string, json: string): void {
-    this.#response.write(`event: ${event}\ndata: ${json}\n\n`);
+    this.response.write(`event: ${event}\ndata: ${json}\n\n`);
   }
 }

@@ -5,13 +5,17 @@
 import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
 import { KvdError } from '@kvd/protocol';
-import * as v from 'valibot';
-import type { Faults } from '../local/faults.js';
-import type { Fields, LocalCluster } from '../local/local-cluster.js';
+import type { PeerMesh } from '@kvd/transport';
+import { type Fields, integerIn } from '../basics.js';
+import type { Chaos } from '../chaos.js';
+import type { Cuts } from '../local/cuts.js';
+import type { LocalCluster } from '../local/local-cluster.js';
 import { PAXOS_ROLES } from '../options/option-table.js';
+import type { SlowLog } from '../storage/slow-log.js';
 import { isForForeignPage } from './admission.js';
-import { type Call, readJson } from './call.js';
-import { type Answer, COMMON_HEADERS, jsonAnswer, sendAnswer } from './respond.js';
+import { type Call, fitting } from './call.js';
+import { type Answer, COMMON_HEADERS, jsonAnswer, OK } from './respond.js';
+import * as v from 'valibot';
 
 const SLOW_MS_MAX = 60_000;
 /** For how long a drill inflicts its faults. */
@@ -20,13 +24,13 @@ const DRILL_S_MAX = 600;
 /** Drills take so much of a machine that two would judge each other. */
 const DRILLS_MAX = 1;
 
-const replica = v.pipe(v.number(), v.integer(), v.minValue(1));
+const replica = integerIn(1);
 const role = v.picklist(PAXOS_ROLES);
-const slowMs = v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(SLOW_MS_MAX));
+const slowMs = integerIn(0, SLOW_MS_MAX);
 /** Cuts mend by themselves after this time, unless another one is asked for. */
 const CUT_S = 30;
 const CUT_S_MAX = 300;
-const seconds = v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(CUT_S_MAX));
+const seconds = integerIn(1, CUT_S_MAX);
 const side = v.pipe(v.array(replica), v.minLength(1));
 const PROCESS = ['kill', 'restart', 'pause', 'resume', 'cut-off', 'reconnect', 'wipe'] as const;
 
@@ -43,103 +47,116 @@ const ACTION = v.variant('do', [
 ]);
 const DRILL = v.strictObject({
   drill: v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9-]*$/)),
-  seconds: v.optional(v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(DRILL_S_MAX)), DRILL_S),
+  seconds: v.optional(integerIn(1, DRILL_S_MAX), DRILL_S),
 });
-const FAULTS = v.strictObject({
-  cutOff: v.optional(v.boolean()),
-  cut: v.optional(
-    v.strictObject({
-      from: v.array(replica),
-      ms: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(CUT_S_MAX * 1000)),
-    }),
-  ),
-  mend: v.optional(v.literal(true)),
-  slowDiskMs: v.optional(slowMs),
-  kill: v.optional(role),
-  restore: v.optional(role),
-});
+/** Faults that are left out stay as they are. */
+const FAULTS = v.partial(
+  v.strictObject({
+    /** True: there are no connections to other replicas. Clients still reach this one. */
+    cutOff: v.boolean(),
+    /** Cuts the links to these replicas, which mend by themselves. */
+    cut: v.strictObject({ from: v.array(replica), ms: integerIn(1, CUT_S_MAX * 1000) }),
+    /** Mends all links that were cut so, before their time. */
+    mend: v.literal(true),
+    /** How much longer each write of the log takes. */
+    slowDiskMs: slowMs,
+    kill: role,
+    restore: role,
+  }),
+);
 
 /** These requests may end this replica, so the answer goes first. */
 const ENDS_REPLICA: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
 
+export interface LocalParts {
+  readonly replicaId: number;
+  readonly cluster: LocalCluster;
+  readonly mesh: Pick<PeerMesh, 'isCutOff'>;
+  readonly cuts: Cuts;
+  readonly log: SlowLog;
+  readonly chaos: Chaos;
+  /** Can other machines reach this replica? */
+  readonly isReachable: () => boolean;
+}
+
 export class LocalRoutes {
-  readonly #replicaId: number;
-  readonly #cluster: LocalCluster;
-  readonly #faults: Faults;
-  readonly #isReachable: () => boolean;
   readonly #drills = new Set<{ kill(): void }>();
 
-  /** @param isReachable can other machines reach this replica? */
-  constructor(replicaId: number, cluster: LocalCluster, faults: Faults, isReachable: () => boolean) {
-    this.#replicaId = replicaId;
-    this.#cluster = cluster;
-    this.#faults = faults;
-    this.#isReachable = isReachable;
-  }
+  constructor(private readonly parts: LocalParts) {}
 
   /**
    * False when other machines can reach this replica: nobody may break it then.
    * @throws KvdError KVD_FORBIDDEN for a page that a replica does not serve
    */
   isThereFor({ response }: Call): boolean {
-    if (this.#isReachable()) return false;
+    if (this.parts.isReachable()) return false;
     if (isForForeignPage(response))
       throw new KvdError('KVD_FORBIDDEN', 'only pages that a replica serves may break it');
     return true;
   }
 
   async show(): Promise<Answer> {
-    return jsonAnswer(200, await this.#cluster.ask({}));
+    return jsonAnswer(200, await this.parts.cluster.ask({}));
   }
 
   stop(): void {
     for (const drill of this.#drills) drill.kill();
-    this.#cluster.close();
+    this.parts.cluster.close();
   }
 
   /** Faults that the replica inflicts on itself, for `kvctl cluster`. */
   async setFaults(call: Call): Promise<Answer> {
-    this.#faults.change(read(FAULTS, await readJson(call)));
+    const { mesh, cuts, log, chaos } = this.parts;
+    const { cutOff, cut, mend, slowDiskMs, kill, restore } = fitting(FAULTS, await call.json());
+    if (cutOff !== undefined) mesh.isCutOff = cutOff;
+    if (mend !== undefined) cuts.mend();
+    if (cut !== undefined) cuts.cut(cut.from, cut.ms);
+    log.delayMs = slowDiskMs ?? log.delayMs;
+    if (kill !== undefined) chaos.kill(kill);
+    if (restore !== undefined) chaos.restore(restore);
     return this.showFaults();
   }
 
   showFaults(): Answer {
-    return jsonAnswer(200, this.#faults.json);
+    const { mesh, cuts, log, chaos } = this.parts;
+    return jsonAnswer(200, {
+      cutOff: mesh.isCutOff,
+      cutFrom: cuts.ids,
+      slowDiskMs: log.delayMs,
+      down: chaos.down,
+    });
   }
 
-  async act(call: Call): Promise<void> {
+  async act(call: Call): Promise<Answer | void> {
     const { request, response } = call;
-    const body = await readJson(call);
-    if (typeof body === 'object' && body !== null && 'drill' in body) {
-      this.#runDrill(response, read(DRILL, body));
-      return;
-    }
-    const action = read(ACTION, body);
+    const body = await call.json();
+    if (typeof body === 'object' && body !== null && 'drill' in body)
+      return this.#runDrill(response, fitting(DRILL, body));
+    const action = fitting(ACTION, body);
     const { authorization } = request.headers;
     const asked: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
-    const answer = jsonAnswer(200, { status: 'ok' });
-    if ('replica' in action && action.replica === this.#replicaId && ENDS_REPLICA.has(action.do)) {
+
+    if ('replica' in action && action.replica === this.parts.replicaId && ENDS_REPLICA.has(action.do)) {
       // The request ends this replica, so it is passed on after the answer. If that fails, the log says why.
-      response.once('close', () => void this.#cluster.ask(asked).catch(() => undefined));
-      sendAnswer(request, response, { ...answer, headers: { ...answer.headers, Connection: 'close' } });
-      return;
+      response.once('close', () => void this.parts.cluster.ask(asked).catch(() => undefined));
+      return { ...OK, headers: { ...OK.headers, Connection: 'close' } };
     }
-    await this.#cluster.ask(asked);
-    sendAnswer(request, response, answer);
+    await this.parts.cluster.ask(asked);
+    return OK;
   }
 
   /** The drill ends when its reader is gone. */
   #runDrill(response: ServerResponse, { drill: name, seconds }: v.InferOutput<typeof DRILL>): void {
     if (this.#drills.size >= DRILLS_MAX)
       throw new KvdError('KVD_OVERLOADED', 'another drill runs: wait until it has ended');
-    const drill = this.#cluster.run('drill', 'run', name, '--duration', String(seconds));
+    const drill = this.parts.cluster.run('drill', 'run', name, '--duration', String(seconds));
     this.#drills.add(drill);
     response.writeHead(200, { ...COMMON_HEADERS, 'Content-Type': 'application/x-ndjson' });
     const tell = (line: object): void => void response.write(`${JSON.stringify(line)}\n`);
     let isJudged = false;
     let last = '';
     createInterface(drill.stderr).on('line', (line) => {
-      last = messageOf(line);
+      last = messageIn(line);
       tell({ progress: last });
     });
     createInterface(drill.stdout).on('line', (line) => {
@@ -157,18 +174,11 @@ export class LocalRoutes {
 }
 
 /** Returns the message in a line of kvctl. Errors are JSON, everything else is text. */
-function messageOf(line: string): string {
+function messageIn(line: string): string {
   try {
     const { message } = JSON.parse(line) as Fields;
     return String(message);
   } catch {
     return line;
   }
-}
-
-function read<T extends v.GenericSchema>(schema: T, body: unknown): v.InferOutput<T> {
-  const parsed = v.safeParse(schema, body);
-  if (parsed.success) return parsed.output;
-  const [issue] = parsed.issues;
-  throw new KvdError('KVD_BAD_REQUEST', `${v.getDotPath(issue) ?? 'the body'}: ${issue.message}`);
 }

@@ -10,20 +10,20 @@
  * missing until then. So it notices a replica that is cut off.
  */
 import type { ServerResponse } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Slot } from '@kvd/paxos';
 import { KvdError, type Refusal, type Request, type Response, type TokenId } from '@kvd/protocol';
-import type { LogEntry, Slot } from '@kvd/paxos';
 import type { LogStore, ReplicaStatus } from '@kvd/replica';
 import { encodeLogItem, type KvState, LOG_MAGIC } from '@kvd/store';
 import type { KeptLog } from '../archive/kept-log.js';
 import type { LogReaders } from '../archive/log-readers.js';
 import { ReaderPlace } from '../archive/reader-place.js';
-import { tokenOf } from '../rights/identity.js';
-import type { Call } from './call.js';
-import { drained } from './json-lines.js';
-import { Query } from './query.js';
-import { mustBe } from './reads.js';
+import { readLog } from '../basics.js';
+import { type Call, mustBe } from './call.js';
+import { drained, writePiece } from './json-lines.js';
+import { ONLY_LOOK } from './member-routes.js';
 import { COMMON_HEADERS } from './respond.js';
-import { NEXT_TO_NOTHING } from './snapshot-routes.js';
+import { mustHave, NEXT_TO_NOTHING } from './snapshot-routes.js';
 import { turnOfLongAnswers } from './turns.js';
 
 /** Each reader costs this process a part of its time, and its disk some reads. */
@@ -52,20 +52,18 @@ export interface LogPorts {
 }
 
 export class LogStreams {
-  readonly #ports: LogPorts;
   #open = 0;
 
-  constructor(ports: LogPorts) {
-    this.#ports = ports;
-  }
+  constructor(private readonly ports: LogPorts) {}
 
   /** Sends the log until the client leaves. @throws KvdError before anything was sent */
-  async serve({ request, response }: Call, rawQuery: string): Promise<void> {
-    const query = new Query(rawQuery, ['from', 'reader']);
-    const from = query.wholeNumber('from', 1, Number.MAX_SAFE_INTEGER);
+  async serve(call: Call): Promise<void> {
+    const { response, token } = call;
+    const query = call.query('from', 'reader');
+    const from = query.wholeNumber('from');
     const reader = query.name('reader');
-    const { state, ask, held, kept, readers } = this.#ports;
-    if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
+    const { ask, held, kept, readers } = this.ports;
+    const state = mustHave(this.ports.state);
     if (this.#open >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `more than ${READERS_MAX} read the log of this replica`);
     // Refused while the state may be wrong, as every read is.
@@ -84,7 +82,7 @@ export class LogStreams {
     response.write(LOG_MAGIC);
     this.#open += 1;
     try {
-      await new LogStream(response, this.#ports, state, firstSlot, tokenOf(request), place, note).run();
+      await new LogStream(response, this.ports, state, firstSlot, token, place, note).run();
     } finally {
       this.#open -= 1;
       note();
@@ -148,7 +146,7 @@ class LogStream {
     const through = Math.min(slot, chosenThrough);
     const isMore = this.next <= through;
     if (isMore) {
-      const entries = await this.#page(through);
+      const entries = await readLog(ports.log, this.next, through, PAGE_BYTES);
       if (entries[0]?.slot !== this.next) return false;
       const blocks = entries.map((entry) => encodeLogItem({ type: 'entry', ...entry }));
       this.next += entries.length;
@@ -164,7 +162,7 @@ class LogStream {
       response.write(encodeLogItem({ type: 'complete', agoMs }));
     }
     if (isMore) await turnOfLongAnswers();
-    else await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    else await sleep(POLL_MS);
     return true;
   }
 
@@ -183,8 +181,7 @@ class LogStream {
     let page: Buffer[] = [];
     let bytes = 0;
     const send = async (): Promise<void> => {
-      if (!response.write(Buffer.concat(page))) await drained(response);
-      await turnOfLongAnswers();
+      await writePiece(response, Buffer.concat(page));
       page = [];
       bytes = 0;
     };
@@ -200,14 +197,6 @@ class LogStream {
     return this.next > next;
   }
 
-  #page(through: Slot): Promise<readonly LogEntry[]> {
-    return new Promise((resolve, reject) => {
-      this.ports.log.read(this.next, through, PAGE_BYTES, (error, entries) =>
-        error === null ? resolve(entries) : reject(error),
-      );
-    });
-  }
-
   async #ask(): Promise<void> {
     const { response, ports, token } = this;
     const atMs = performance.now();
@@ -215,7 +204,7 @@ class LogStream {
     const page = await ports.ask({ ...NEXT_TO_NOTHING, timeoutMs });
     // The token may have been revoked, and the state may be distrusted by now.
     if (page.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
-    const members = await ports.ask({ type: 'members', timeoutMs, change: null, plan: false, force: false });
+    const members = await ports.ask({ type: 'members', timeoutMs, ...ONLY_LOOK });
     // The first one stays until it is reached: a later one might always be ahead of a slow disk.
     if (members.type === 'members') this.#chosen ??= { slot: members.report.chosenThrough, atMs };
   }

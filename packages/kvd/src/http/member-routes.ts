@@ -4,23 +4,17 @@
  * without an answer may send it again.
  */
 import { MEMBERS_JSON_BYTES_MAX, type MembersQuery, readMembersQuery } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { type Call, readJson } from './call.js';
+import { type Call, mustBe } from './call.js';
 import { errorOf } from './mutations.js';
-import { timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
 import { type Answer, jsonAnswer } from './respond.js';
 
-export function getMembers(requester: Requester, call: Call): Promise<Answer> {
-  return ask(requester, timeoutOf(call.request), { change: null, plan: false, force: false });
-}
+/** Asks for the members, and changes nothing. */
+export const ONLY_LOOK: MembersQuery = { change: null, plan: false, force: false };
 
-export async function postMembers(requester: Requester, call: Call): Promise<Answer> {
-  const timeoutMs = timeoutOf(call.request);
-  return ask(requester, timeoutMs, readMembersQuery(await readJson(call, MEMBERS_JSON_BYTES_MAX)));
-}
-
-async function ask(requester: Requester, timeoutMs: number, query: MembersQuery): Promise<Answer> {
+export async function members(call: Call): Promise<Answer> {
+  const { timeoutMs, request, requester } = call;
+  const query =
+    request.method === 'POST' ? readMembersQuery(await call.json(MEMBERS_JSON_BYTES_MAX)) : ONLY_LOOK;
   const response = await requester.request({ type: 'members', timeoutMs, ...query });
   const changes = query.change !== null && !query.plan;
   if (changes && response.type === 'error') return errorOf(response);

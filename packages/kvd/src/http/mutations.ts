@@ -8,18 +8,16 @@ import type { IncomingMessage } from 'node:http';
 import {
   type Command,
   type CommandResult,
-  ERRORS,
   encodeCommand,
-  KvdError,
+  ERRORS,
   type MutateRequest,
   NO_ORIGIN,
   type Origin,
   type Response,
   resultJson,
 } from '@kvd/protocol';
-import type { Socket } from 'node:net';
-import type { Requester } from '../requests/requester.js';
-import { idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
+import type { Call } from './call.js';
+import { bad, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
 import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
 
 /** Turns a result that is not an error into an answer. */
@@ -37,8 +35,7 @@ const tellAll: Tell = (result) =>
  * `tell` turns the result into an answer. Errors are answered here.
  */
 export function readMutation(
-  requester: Requester,
-  request: IncomingMessage,
+  { requester, request }: Call,
   reasonOf = (given: string): string => given,
 ): (command: Mutation, tell?: Tell) => Promise<Answer> {
   refuseConditions(request);
@@ -62,34 +59,27 @@ export function readMutation(
 }
 
 /** Sends a command once, with a number in the session of this process. */
-export function send(
-  requester: Requester,
-  timeoutMs: number,
-  mutation: Mutation,
-  client: Socket,
-): Promise<Response> {
-  return requester.session.mutate(timeoutMs, (origin) => encodeCommand({ ...mutation, origin }), client);
+export function send({ requester, timeoutMs, request }: Call, mutation: Mutation): Promise<Response> {
+  return requester.session.mutate(
+    timeoutMs,
+    (origin) => encodeCommand({ ...mutation, origin }),
+    request.socket,
+  );
 }
 
 /** Refuses conditions in headers. Ignoring one would do a write that nobody wanted. */
 function refuseConditions({ headers }: IncomingMessage): void {
   for (const name of ['if-match', 'if-none-match', 'if-unmodified-since'])
-    if (headers[name] !== undefined)
-      throw new KvdError('KVD_BAD_REQUEST', `${name} is not supported: use ?if_absent or ?if_revision=N`);
+    if (headers[name] !== undefined) throw bad(`${name} is not supported: use ?if_absent or ?if_revision=N`);
 }
 
 /** Sends a command that may be done twice and changes no key, without an idempotency key or a note. */
 export async function repeatable(
-  requester: Requester,
-  request: IncomingMessage,
+  { requester, timeoutMs, request }: Call,
   command: Command,
   tell: Tell = tellAll,
 ): Promise<Answer> {
-  const asked: MutateRequest = {
-    type: 'mutate',
-    timeoutMs: timeoutOf(request),
-    command: encodeCommand(command),
-  };
+  const asked: MutateRequest = { type: 'mutate', timeoutMs, command: encodeCommand(command) };
   return tellOutcome(await requester.request(asked, request.socket), tell);
 }
 

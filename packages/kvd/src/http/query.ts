@@ -2,6 +2,7 @@
  * Reads query parameters and request headers. It is strict: an unknown name, a name that is given twice and a
  * wrong value are errors, so that a misspelt `consistency` never silently reads stale data.
  */
+import { isUtf8 } from 'node:buffer';
 import type { IncomingMessage } from 'node:http';
 import {
   type Consistency,
@@ -11,18 +12,17 @@ import {
   parseLease,
   prefixEnd,
   PRINCIPAL_BYTES_MAX,
+  rangeOfKey,
   REASON_BYTES_MAX,
   type Revision,
-  rangeOfKey,
+  type ScanRequest,
   TIMEOUT_MS_MAX,
 } from '@kvd/protocol';
-import { isUtf8 } from 'node:buffer';
-import { percentDecode } from './bytes.js';
 
-export const DEFAULT_TIMEOUT_MS = 5_000;
-export const LIMIT_MAX = 2 ** 31 - 1;
+const DEFAULT_TIMEOUT_MS = 5_000;
+const LIMIT_MAX = 2 ** 31 - 1;
 
-const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
+export const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
 /**
  * Takes `key` out of a query. Returns the key as it would stand in a path, and the rest.
@@ -37,8 +37,10 @@ export function splitKey(raw: string): { readonly rawKey: string | undefined; re
   return { rawKey: key?.slice('key='.length).replaceAll('+', '%20'), rest };
 }
 
+export type KeyRange = Pick<ScanRequest, 'from' | 'to'>;
+
 export class Query {
-  readonly #values = new Map<string, Uint8Array>();
+  readonly #values = new Map<string, Buffer>();
 
   /**
    * @param raw the text after '?', not decoded
@@ -50,7 +52,7 @@ export class Query {
     for (const part of raw.replaceAll('+', ' ').split('&')) {
       if (part === '') continue;
       const equals = part.indexOf('=');
-      const name = text(percentDecode(equals < 0 ? part : part.slice(0, equals)));
+      const name = percentDecode(equals < 0 ? part : part.slice(0, equals)).toString();
       if (!known.includes(name)) {
         const names = known.length === 0 ? 'there are none here' : `known here: ${known.join(', ')}`;
         throw bad(`unknown query parameter ${JSON.stringify(name.slice(0, 64))}; ${names}`);
@@ -60,12 +62,12 @@ export class Query {
     }
   }
 
-  bytes(name: string): Uint8Array | undefined {
+  bytes(name: string): Buffer | undefined {
     return this.#values.get(name);
   }
 
   consistency(): Consistency {
-    const value = this.#text('consistency') ?? 'linearizable';
+    const value = this.text('consistency') ?? 'linearizable';
     if (value !== 'linearizable' && value !== 'stale') {
       throw bad(`consistency must be linearizable or stale, not ${JSON.stringify(value)}`);
     }
@@ -74,7 +76,7 @@ export class Query {
 
   /** A name without a value, as in `?keys_only`, means true. */
   flag(name: string): boolean {
-    const value = this.#text(name) ?? 'false';
+    const value = this.text(name) ?? 'false';
     if (value !== 'true' && value !== 'false' && value !== '') {
       throw bad(`${name} must be true or false, not ${JSON.stringify(value)}`);
     }
@@ -91,20 +93,20 @@ export class Query {
     return this.wholeNumber('revision', 1, Number.MAX_SAFE_INTEGER) ?? 0;
   }
 
-  wholeNumber(name: string, min: number, max: number): number | undefined {
-    const value = this.#text(name);
+  wholeNumber(name: string, min = 1, max = Number.MAX_SAFE_INTEGER): number | undefined {
+    const value = this.text(name);
     return value === undefined ? undefined : wholeNumber(name, value, min, max);
   }
 
   /** A name of letters, digits, - and _. */
   name(name: string): string | undefined {
-    const value = this.#text(name);
+    const value = this.text(name);
     if (value === undefined || /^[\w-]{1,64}$/.test(value)) return value;
     throw bad(`${name} must have 1 to 64 letters, digits, - and _`);
   }
 
   /** The range of prefix, from and to, as far as they are given. An empty `to` means no upper bound. */
-  range(): { readonly from: Uint8Array; readonly to: Uint8Array } {
+  range(): KeyRange {
     const prefix = this.bytes('prefix') ?? new Uint8Array(0);
     const from = this.bytes('from');
     return {
@@ -114,7 +116,7 @@ export class Query {
   }
 
   /** The range of one key, or that of range(). @throws KvdError KVD_BAD_REQUEST when both are given */
-  keyOrRange(): { readonly from: Uint8Array; readonly to: Uint8Array } {
+  keyOrRange(): KeyRange {
     const key = this.bytes('key');
     if (key === undefined) return this.range();
     if (key.length === 0) throw bad('the key is empty');
@@ -125,18 +127,13 @@ export class Query {
   }
 
   lease(): LeaseId {
-    const value = this.#text('lease');
+    const value = this.text('lease');
     return value === undefined ? 0 : leaseOf(value);
   }
 
-  #text(name: string): string | undefined {
-    const bytes = this.#values.get(name);
-    return bytes === undefined ? undefined : text(bytes);
+  text(name: string): string | undefined {
+    return this.#values.get(name)?.toString();
   }
-}
-
-function text(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('utf8');
 }
 
 /** Returns the lower one of two upper bounds. An empty one means none. */
@@ -205,4 +202,19 @@ function textHeader(request: IncomingMessage, name: string, bytesMax: number): s
   if (bytes.length > bytesMax) throw bad(`${name} has at most ${bytesMax} bytes, not ${bytes.length}`);
   if (!isUtf8(bytes)) throw bad(`${name} is not valid UTF-8`);
   return bytes.toString('utf8');
+}
+
+/**
+ * Decodes bytes in URLs. decodeURIComponent cannot be used: it insists on UTF-8, and a key may have any bytes. A '+'
+ * stays as it is.
+ *
+ * @param text a part of a request target as Node gives it: one character per byte
+ * @throws KvdError KVD_BAD_REQUEST for a '%' without two hex digits
+ */
+export function percentDecode(text: string): Buffer {
+  const decoded = text.replace(/%([\da-f]{2})?/gi, (_, hex: string | undefined, at: number) => {
+    if (hex === undefined) throw bad(`"${text.slice(at, at + 3)}" is not a percent-encoded byte`);
+    return String.fromCharCode(Number.parseInt(hex, 16));
+  });
+  return Buffer.from(decoded, 'latin1');
 }

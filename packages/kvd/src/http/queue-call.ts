@@ -9,13 +9,9 @@ import {
   readPlainText,
   type TxnParts,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { readBody } from './body.js';
-import { percentDecode } from './bytes.js';
-import type { RoutedCall } from './call.js';
+import type { Call } from './call.js';
 import { type Mutation, readMutation, send, type Success } from './mutations.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { percentDecode, type Query } from './query.js';
 import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
 
 export class QueueCall {
@@ -25,10 +21,7 @@ export class QueueCall {
   /** The first of them: a job or a schedule. */
   readonly id: string;
 
-  constructor(
-    readonly requester: Requester,
-    readonly call: RoutedCall,
-  ) {
+  constructor(readonly call: Call) {
     const [queue = '', ...path] = call.rawKey.split('/').map((part) => percentDecode(part).toString());
     this.keys = new QueueKeys(queue);
     this.path = path;
@@ -37,13 +30,12 @@ export class QueueCall {
 
   /** Refuses other parameters than these. */
   query(...names: readonly string[]): Query {
-    return new Query(this.call.rawQuery, names);
+    return this.call.query(...names);
   }
 
   /** The body as JSON that stays as it was sent, or as a text. Undefined: there is none. */
   async body(): Promise<JsonText | string | undefined> {
-    const { request, response, expectsContinue } = this.call;
-    const body = readPlainText(await readBody(request, response, JOB_DATA_BYTES_MAX, expectsContinue));
+    const body = readPlainText(await this.call.body(JOB_DATA_BYTES_MAX));
     try {
       return new JsonText(body);
     } catch {
@@ -53,16 +45,16 @@ export class QueueCall {
 
   /** Default: the job of the path. @throws KvdError KVD_LEVEL_TOO_LOW: the cluster does not hand out jobs */
   async ask(asked: Partial<JobsRequest> = {}): Promise<JobsPage> {
-    const { requester, call, keys, id } = this;
+    const { call, keys, id } = this;
     const plain = { of: 'one', name: id, after: 0, limit: 0, consistency: 'linearizable' } as const;
     const request = {
       type: 'jobs',
       queue: keys.queue,
-      timeoutMs: timeoutOf(call.request),
+      timeoutMs: call.timeoutMs,
       ...plain,
       ...asked,
     } as const;
-    return mustBe(await requester.request(request, call.request.socket), 'jobs');
+    return call.read('jobs', request, call.request.socket);
   }
 
   /** Does the change that was asked for. Answers `json`, or that there is no such `thing` if a condition is false. */
@@ -72,7 +64,7 @@ export class QueueCall {
     thing = '',
     reason?: (given: string) => string,
   ): Promise<Answer> {
-    const mutate = readMutation(this.requester, this.call.request, reason);
+    const mutate = readMutation(this.call, reason);
     // Older replicas would not heed it.
     await this.ask();
     return mutate({ type: 'txn', ...parts }, (result) =>
@@ -82,8 +74,7 @@ export class QueueCall {
 
   /** Does one of several changes. @throws KvdError when it was not done, or nobody knows */
   async change(command: Mutation): Promise<Success> {
-    const { request } = this.call;
-    const response = await send(this.requester, timeoutOf(request), command, request.socket);
+    const response = await send(this.call, command);
     if (response.type === 'error') throw new KvdError(response.code, response.message, response.outcome);
     if (response.type !== 'result') throw new Error(`a mutation was answered with "${response.type}"`);
     if (response.result.type === 'error') throw new KvdError(response.result.code, response.result.message);

@@ -3,8 +3,8 @@ import {
   type EnqueueOptions,
   JOB_PAGE_MAX,
   jobJson,
-  type JobsRequest,
   type JobsPage,
+  type JobsRequest,
   type JobState,
   KvdError,
   LISTED_STATES,
@@ -16,14 +16,13 @@ import {
   type Timetable,
   whyCancelled,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import type { RoutedCall } from './call.js';
+import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation } from './mutations.js';
-import { type Query, timeoutOf } from './query.js';
+import type { Query } from './query.js';
 import { QueueCall, textAnswer } from './queue-call.js';
 import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
-import { firstPage, followPages } from './scan-routes.js';
+import { firstPage, followPages, scanOf } from './scan-routes.js';
 import { fail, finish, keepAlive, progress, step, take } from './work-routes.js';
 
 /** Parameters of jobs and schedules, with the options that they stand for. */
@@ -64,8 +63,8 @@ const SCHEDULES: Readonly<Record<string, Handler>> = {
 
 const routeBy =
   (handlers: typeof QUEUES) =>
-  async (requester: Requester, call: RoutedCall): Promise<Answer | void> => {
-    const queue = new QueueCall(requester, call);
+  async (call: Call): Promise<Answer | void> => {
+    const queue = new QueueCall(call);
     const method = call.request.method === 'HEAD' ? 'GET' : call.request.method;
     const named = (path: readonly string[]) => handlers[`${method} ${['', ...path].join('/')}`.trim()];
     const handler = named(queue.path) ?? named(['ID', ...queue.path.slice(1)]);
@@ -96,8 +95,8 @@ async function listJobs(queue: QueueCall): Promise<void> {
   if (state !== undefined && !LISTED_STATES.includes(state))
     throw new KvdError('KVD_BAD_REQUEST', `state is one of ${LISTED_STATES.join(', ')}`);
   const [most, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
-  const headers = { 'Kvd-Revision': String((await queue.ask({ consistency })).revision) };
-  await sendJsonLines(queue.call.request, queue.call.response, headers, async function* lines() {
+  const { revision } = await queue.ask({ consistency });
+  await sendJsonLines(queue.call, revision, async function* lines() {
     let left = most;
     for (const of of state === undefined ? LISTED_STATES : [state])
       for await (const jobs of pagesOf(queue, of, { consistency, limit: Math.min(most, JOB_PAGE_MAX) })) {
@@ -123,7 +122,7 @@ async function* pagesOf(
 /** The body is the data: JSON, or else a text. */
 async function addJob(queue: QueueCall): Promise<Answer> {
   const query = queue.query('id', ...Object.keys(ADD));
-  const mutate = readMutation(queue.requester, queue.call.request);
+  const mutate = readMutation(queue.call);
   const options = { ...optionsIn(query, ADD), id: query.bytes('id')?.toString() };
   const job = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
   return mutate({ type: 'txn', compares: [], success: [job], failure: [] }, (result) => {
@@ -178,15 +177,9 @@ async function listSchedules(queue: QueueCall): Promise<Answer> {
   const consistency = queue.query('consistency').consistency();
   const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
     const from = Buffer.from(queue.keys.of(kind));
-    const how = { revision: 0, limit: 0, reverse: false, keysOnly: false, countOnly: false };
-    const timeoutMs = timeoutOf(queue.call.request);
-    const scan = { type: 'scan', from, to: prefixEnd(from), consistency, timeoutMs, ...how } as const;
+    const scan = scanOf(queue.call, { from, to: prefixEnd(from), consistency });
     const values = new Map<string, string>();
-    for await (const { entries } of followPages(
-      queue.requester,
-      scan,
-      await firstPage(queue.requester, scan),
-    ))
+    for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
       for (const { key, value } of entries)
         values.set(Buffer.from(key).toString('utf8', from.length), Buffer.from(value).toString());
     return values;

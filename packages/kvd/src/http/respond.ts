@@ -18,17 +18,22 @@ export const STALLED_ANSWER_MS = 30_000;
 /** Headers of every answer. A cache on the way would make reads stale. */
 export const COMMON_HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
 
+export const EVENT_STREAM_HEADERS = {
+  ...COMMON_HEADERS,
+  'Content-Type': 'text/event-stream',
+  // Otherwise nginx holds events back until it has some KiB.
+  'X-Accel-Buffering': 'no',
+};
+
+type Headers = Readonly<Record<string, string>>;
+
 export interface Answer {
   readonly status: number;
-  readonly headers: Readonly<Record<string, string>>;
+  readonly headers: Headers;
   readonly body: Uint8Array | string;
 }
 
-export function jsonAnswer(
-  status: number,
-  body: object,
-  headers: Readonly<Record<string, string>> = {},
-): Answer {
+export function jsonAnswer(status: number, body: object, headers: Headers = {}): Answer {
   return {
     status,
     headers: { 'Content-Type': 'application/json', ...headers },
@@ -36,12 +41,10 @@ export function jsonAnswer(
   };
 }
 
+export const OK: Answer = jsonAnswer(200, { status: 'ok' });
+
 /** Makes the answer for an error code, with its HTTP status. */
-export function errorAnswer(
-  code: ErrorCode,
-  message: string,
-  headers: Readonly<Record<string, string>> = {},
-): Answer {
+export function errorAnswer(code: ErrorCode, message: string, headers: Headers = {}): Answer {
   const status = ERRORS[code].httpStatus;
   const retry: Record<string, string> = status === 429 || status === 503 ? { 'Retry-After': '1' } : {};
   return jsonAnswer(

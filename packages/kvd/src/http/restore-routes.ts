@@ -8,34 +8,30 @@ import {
   type Entry,
   type HistoryPage,
   type HistoryPosition,
-  JsonObject,
-  KvdError,
+  type JsonObject,
   noRestoreCounts,
   prefixEnd,
   rangeOfKey,
   refuseAt,
-  type RestoreSource,
   restoreChangeJson,
   restoreCountsJson,
   restoreParts,
   restoreReason,
+  type RestoreSource,
   type Revision,
   type ScanPage,
   type ScanRequest,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
-import { type Call, readJson } from './call.js';
+import { type Call, mustBe } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation, type Success } from './mutations.js';
-import { idempotencyKeyOf, Query, timeoutOf } from './query.js';
 import { revisionAt } from './query-times.js';
-import { mustBe } from './reads.js';
-import { type Answer, errorAnswer, jsonAnswer, sendAnswer } from './respond.js';
-import { firstPage, followPages } from './scan-routes.js';
+import { bad, idempotencyKeyOf, type KeyRange } from './query.js';
+import { type Answer, errorAnswer, jsonAnswer, OK } from './respond.js';
+import { firstPage, followPages, scanOf } from './scan-routes.js';
 
 interface Asked {
-  readonly from: Uint8Array;
-  readonly to: Uint8Array;
+  readonly range: KeyRange;
   readonly revision: Revision;
   /** Keys that changed after this revision are not changed again. 0: the present one. */
   readonly ifUnchangedSince: Revision;
@@ -43,20 +39,16 @@ interface Asked {
   readonly parts: boolean;
 }
 
-export async function restore(requester: Requester, call: Call, rawQuery: string): Promise<void> {
-  new Query(rawQuery, []);
-  const asked = await readAsked(requester, call);
-  const { read, since } = await open(requester, call, asked);
-  if (asked.plan) {
-    const headers = { 'Kvd-Revision': String(since) };
-    await sendJsonLines(call.request, call.response, headers, () => linesOf(read(), since));
-    return;
-  }
-  sendAnswer(call.request, call.response, await change(requester, call, asked, since, read()));
+export async function restore(call: Call): Promise<Answer | void> {
+  const asked = await readAsked(call);
+  const { read, since } = await open(call, asked);
+  return asked.plan
+    ? sendJsonLines(call, since, () => linesOf(read(), since))
+    : change(call, asked, since, read());
 }
 
-async function readAsked(requester: Requester, call: Call): Promise<Asked> {
-  const fields = new JsonObject(await readJson(call), 'the body', '');
+async function readAsked(call: Call): Promise<Asked> {
+  const fields = await call.fields();
   const flag = (name: string): boolean => {
     const value = fields.take(name) ?? false;
     return typeof value === 'boolean' ? value : refuseAt(name, 'must be true or false');
@@ -65,16 +57,15 @@ async function readAsked(requester: Requester, call: Call): Promise<Asked> {
   const at = fields.has('at') ? fields.take('at') : undefined;
   if (at !== undefined && (typeof at !== 'string' || fields.has('revision')))
     refuseAt('at', 'must be a time such as 2026-01-31T12:00:00Z, and goes without revision');
-  const revision =
-    typeof at === 'string' ? await revisionAt(requester, call, at) : fields.wholeNumber('revision');
+  const revision = typeof at === 'string' ? await revisionAt(call, at) : fields.wholeNumber('revision');
   if (revision === 0) refuseAt('revision', 'must be 1 or more');
   const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.wholeNumber('ifUnchangedSince') : 0;
-  const asked = { ...range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
+  const asked = { range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
   fields.end('key or prefix, revision or at, ifUnchangedSince, plan, parts');
   return asked;
 }
 
-function rangeOf(fields: JsonObject): Pick<Asked, 'from' | 'to'> {
+function rangeOf(fields: JsonObject): KeyRange {
   if (fields.hasBytes('key') && fields.hasBytes('prefix')) refuseAt('key', 'goes without prefix');
   if (!fields.hasBytes('key')) {
     const prefix = fields.bytes('prefix');
@@ -87,35 +78,28 @@ function rangeOf(fields: JsonObject): Pick<Asked, 'from' | 'to'> {
 
 /** Reads the first pages, which say whether both revisions can be read at all. */
 async function open(
-  requester: Requester,
-  { request }: Call,
-  { from, to, revision, ifUnchangedSince }: Asked,
+  call: Call,
+  { range, revision, ifUnchangedSince }: Asked,
 ): Promise<{ readonly read: () => RestoreSource; readonly since: Revision }> {
-  const timeoutMs = timeoutOf(request);
-  const scanAt = (at: Revision): ScanRequest => ({
-    type: 'scan',
-    timeoutMs,
-    consistency: 'linearizable',
-    from,
-    to,
-    limit: 0,
-    keysOnly: false,
-    countOnly: false,
-    revision: at,
-    reverse: false,
-  });
-  const past = await firstPage(requester, scanAt(revision));
-  const present = await firstPage(requester, scanAt(ifUnchangedSince));
+  const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
+  const past = await firstPage(call, scanAt(revision));
+  const present = await firstPage(call, scanAt(ifUnchangedSince));
   const hasLease = async (lease: number): Promise<boolean> => {
-    const asked = { type: 'leases', timeoutMs, consistency: 'linearizable', lease, after: 0 } as const;
-    const response = await requester.request(asked);
+    const { requester, timeoutMs } = call;
+    const response = await requester.request({
+      type: 'leases',
+      timeoutMs,
+      consistency: 'linearizable',
+      lease,
+      after: 0,
+    });
     // The token may not put keys under a lease of somebody else.
     if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
     return mustBe(response, 'leases').leases.length > 0;
   };
   const read = (): RestoreSource => ({
-    past: entriesOf(followPages(requester, scanAt(revision), past)),
-    present: entriesOf(followPages(requester, scanAt(present.revision), present)),
+    past: entriesOf(followPages(call, scanAt(revision), past)),
+    present: entriesOf(followPages(call, scanAt(present.revision), present)),
     hasLease,
   });
   return { read, since: present.revision };
@@ -130,21 +114,14 @@ async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry,
  * request: then it is a repeated one, and gets its first answer again.
  */
 async function* keysChanged(
-  requester: Requester,
-  { request }: Call,
-  range: Pick<Asked, 'from' | 'to'>,
+  call: Call,
+  range: KeyRange,
   since: Revision,
 ): AsyncGenerator<Uint8Array, void, void> {
-  const own = idempotencyKeyOf(request);
-  const asked = {
-    type: 'history',
-    timeoutMs: timeoutOf(request),
-    consistency: 'linearizable',
-    limit: 0,
-  } as const;
+  const own = idempotencyKeyOf(call.request);
   const keys: Uint8Array[] = [];
   for (let start: HistoryPosition | null = { revision: since + 1, index: 0 }; start !== null; ) {
-    const page: HistoryPage = mustBe(await requester.request({ ...asked, ...range, start }), 'history');
+    const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const { note, events } of page.revisions) {
       if (own !== undefined && Buffer.compare(note.idempotencyKey, own) === 0) return;
       keys.push(...events.map((event) => (event.type === 'put' ? event.entry.key : event.key)));
@@ -167,20 +144,17 @@ async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<
 }
 
 async function change(
-  requester: Requester,
   call: Call,
-  { from, to, revision: wanted, parts, ifUnchangedSince }: Asked,
+  { range, revision: wanted, parts, ifUnchangedSince }: Asked,
   since: Revision,
   source: RestoreSource,
 ): Promise<Answer> {
   // Without it, a repeated request would make another plan, and so another transaction.
-  if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0)) {
-    const message = 'an Idempotency-Key needs ifUnchangedSince, and goes without parts';
-    throw new KvdError('KVD_BAD_REQUEST', message);
-  }
-  const mutate = readMutation(requester, call.request, (given) => given || restoreReason(wanted));
+  if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
+    throw bad('an Idempotency-Key needs ifUnchangedSince, and goes without parts');
+  const mutate = readMutation(call, (given) => given || restoreReason(wanted));
   const refusal = async (): Promise<Answer | null> => {
-    const changed = await changedSince(since, keysChanged(requester, call, { from, to }, since));
+    const changed = await changedSince(since, keysChanged(call, range, since));
     return changed === null ? null : errorAnswer('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
   const early = ifUnchangedSince === 0 ? null : await refusal();
@@ -195,7 +169,7 @@ async function change(
       return errorAnswer('KVD_CONDITION_FALSE', CHANGED);
     }
     ({ revision } = result);
-    return jsonAnswer(200, {});
+    return OK;
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
     let answer = await mutate({ type: 'txn', ...txn }, tell);

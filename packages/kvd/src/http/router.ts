@@ -2,22 +2,25 @@
  * The table of HTTP paths: who may ask, which methods there are, and who answers. Paths are not normalised, so every
  * key can be named.
  */
-import type { IncomingMessage } from 'node:http';
+import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
   ADMIN,
   ANY_TOKEN,
   BACKUP,
+  type ErrorCode,
   KvdError,
   type Need,
   NO_TOKEN,
   NOTHING,
+  ofJournal,
   OWN_TOKEN,
+  SOME_WRITE,
   type TokenId,
+  write,
 } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import type { Chaos } from '../chaos.js';
 import type { PastHour } from '../live/past-hour.js';
-import type { Requester } from '../requests/requester.js';
 import type { Requesters } from '../requests/requesters.js';
 import type { Door } from '../rights/door.js';
 import { mayJoin, tokenOf } from '../rights/identity.js';
@@ -31,30 +34,29 @@ import {
   metricsAnswer,
   readyAnswer,
   setChaos,
-  statusAnswer,
+  statusJson,
 } from './admin-routes.js';
 import { getAuth, postAuth } from './auth-routes.js';
-import type { RoutedCall, Call } from './call.js';
+import { Call } from './call.js';
 import { folders } from './folder-routes.js';
 import { history, postCompact } from './history-routes.js';
-import { deleteKey, deletePrefix, getKey, putKey } from './kv-routes.js';
-import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from './lease-routes.js';
 import { appendEntry, listJournals, readEntries } from './journal-routes.js';
+import { deleteKey, deletePrefix, getKey, postOutcome, postTxn, putKey } from './kv-routes.js';
+import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from './lease-routes.js';
 import type { LiveStreams } from './live-routes.js';
 import type { LocalRoutes } from './local-routes.js';
 import type { LogStreams } from './log-routes.js';
-import { getMembers, postMembers } from './member-routes.js';
+import { members } from './member-routes.js';
 import { pageAnswer } from './page-routes.js';
+import { findRevisions } from './query-times.js';
+import { percentDecode, splitKey } from './query.js';
 import { queueRoute, scheduleRoute } from './queue-routes.js';
-import { Query, splitKey } from './query.js';
-import { withRevisions } from './query-times.js';
-import { type Answer, errorAnswer, jsonAnswer, sendAnswer } from './respond.js';
+import { type Answer, errorAnswer, jsonAnswer, OK, sendAnswer } from './respond.js';
 import { restore } from './restore-routes.js';
 import { scan } from './scan-routes.js';
 import { search } from './search-routes.js';
 import type { SlotRoutes } from './slot-routes.js';
 import type { SnapshotStreams } from './snapshot-routes.js';
-import { postOutcome, postTxn } from './txn-routes.js';
 import type { WatchStreams } from './watch-routes.js';
 
 /** The objects that the routes use. */
@@ -79,11 +81,8 @@ export interface HttpTargets {
   readonly facts: () => DaemonFacts;
 }
 
-/** The objects that serve one request. `requester` has the token that came with it. */
-type Targets = HttpTargets & { readonly requester: Requester };
-
 /** Returns the answer, or nothing once it has served the request itself. */
-type Handler = (targets: Targets, asked: RoutedCall) => Promise<Answer | void> | Answer | void;
+type Handler = (call: Call, targets: HttpTargets) => Promise<Answer | void> | Answer | void;
 
 interface Route {
   readonly GET?: Handler;
@@ -95,10 +94,15 @@ interface Route {
    * their content (RIGHTS.md).
    */
   readonly needs?: readonly Need[];
+  /**
+   * The least that a change needs. The replica judges all changes that can be read. Of the others, those who lack this
+   * are told so, and not what is wrong with their request.
+   */
+  readonly changeNeeds?: readonly Need[] | ((rawKey: string) => readonly Need[]);
   /** The answer has no end, or costs a snapshot, so there is no HEAD. */
   readonly isStream?: true;
   /** Some paths are only there for some replicas. */
-  readonly isThere?: (targets: HttpTargets, call: Call) => boolean;
+  readonly isThere?: (call: Call, targets: HttpTargets) => boolean;
   /** What clients probably wanted that use a method which is not there. */
   readonly hint?: string;
 }
@@ -106,125 +110,119 @@ interface Route {
 /** Refuses query parameters. */
 const plain =
   (handler: Handler): Handler =>
-  (targets, asked) => {
-    new Query(asked.rawQuery, []);
-    return handler(targets, asked);
+  (call, targets) => {
+    call.query();
+    return handler(call, targets);
   };
-/** A handler that needs no more than a requester, the request and its query. */
-const simple =
-  (handler: (requester: Requester, call: RoutedCall, rawQuery: string) => Promise<Answer | void>): Handler =>
-  ({ requester }, asked) =>
-    handler(requester, asked, asked.rawQuery);
-const noteBackup = ({ reads }: Targets, { token, request }: RoutedCall): void =>
-  reads?.onBackup(token, request.socket.remoteAddress ?? '');
 
-/** The same for reads that may be of the past. */
+/** For reads that may name a time in the past. */
 const past =
-  (handler: Parameters<typeof simple>[0]): Handler =>
-  async ({ requester }, asked) => {
-    const rawQuery = await withRevisions(requester, asked);
-    return handler(requester, { ...asked, rawQuery }, rawQuery);
+  (handler: Handler): Handler =>
+  async (call, targets) => {
+    await findRevisions(call);
+    return handler(call, targets);
   };
 
-/** A handler of the paths that break a replica of a cluster on this machine. */
-const local =
-  (handler: (routes: LocalRoutes, call: Call) => ReturnType<Handler>): Handler =>
-  ({ local: routes }, asked) =>
-    routes ? handler(routes, asked) : undefined;
-const isLocal = ({ local: routes }: HttpTargets, call: Call): boolean => routes?.isThereFor(call) ?? false;
+const isLocal = (call: Call, { local }: HttpTargets): boolean => local?.isThereFor(call) ?? false;
 
 /** A path that ends with a slash stands for all below it. */
 const ROUTES: Readonly<Record<string, Route>> = {
   // Probes and scrapers add parameters of their own to these four.
-  '/livez': { needs: NOTHING, GET: ({ replica, facts }) => liveAnswer(replica.status(), facts()) },
-  '/readyz': { needs: NOTHING, GET: ({ replica, facts }) => readyAnswer(replica.status(), facts()) },
-  '/metrics': { needs: ANY_TOKEN, GET: async ({ metrics }) => metricsAnswer(await metrics.text()) },
+  '/livez': { needs: NOTHING, GET: (_, { replica, facts }) => liveAnswer(replica.status(), facts()) },
+  '/readyz': { needs: NOTHING, GET: (_, { replica, facts }) => readyAnswer(replica.status(), facts()) },
+  '/metrics': { needs: ANY_TOKEN, GET: async (_, { metrics }) => metricsAnswer(await metrics.text()) },
   '/v1/status': {
     needs: ANY_TOKEN,
-    GET: ({ replica, facts }) => statusAnswer(replica.status(), facts()),
+    GET: (_, { replica, facts }) => jsonAnswer(200, statusJson(replica.status(), facts())),
   },
-  '/v1/hour': { needs: ANY_TOKEN, GET: plain(async ({ hour }) => jsonAnswer(200, await hour.json())) },
-  '/v1/slots': {
-    needs: ADMIN,
-    GET: ({ slots, requester }, asked) => slots.serve(requester, asked, asked.rawQuery),
-  },
-  '/v1/live': { needs: ADMIN, isStream: true, GET: ({ live }, asked) => live.serve(asked, asked.rawQuery) },
+  '/v1/hour': { needs: ANY_TOKEN, GET: plain(async (_, { hour }) => jsonAnswer(200, await hour.json())) },
+  '/v1/slots': { needs: ADMIN, GET: (call, { slots }) => slots.serve(call) },
+  '/v1/live': { needs: ADMIN, isStream: true, GET: plain((call, { live }) => live.serve(call)) },
   '/v1/snapshot': {
     needs: BACKUP,
     isStream: true,
-    GET: (targets, asked) => {
-      noteBackup(targets, asked);
+    GET: (call, { reads, snapshots, requesters }) => {
+      reads?.onBackup(call.token, call.remoteAddress);
       // The right was judged above. A token for backups need not have one to read keys.
-      return targets.snapshots.serve(asked, asked.rawQuery, targets.requesters.of(OWN_TOKEN));
+      return snapshots.serve(call, requesters.of(OWN_TOKEN));
     },
   },
   '/v1/log': {
     needs: BACKUP,
     isStream: true,
-    GET: (targets, asked) => {
-      noteBackup(targets, asked);
-      return targets.log.serve(asked, asked.rawQuery);
+    GET: (call, { reads, log }) => {
+      reads?.onBackup(call.token, call.remoteAddress);
+      return log.serve(call);
     },
   },
   '/v1/local': {
     needs: ADMIN,
     isThere: isLocal,
-    GET: local((routes) => routes.show()),
-    POST: local((routes, call) => routes.act(call)),
+    GET: (_, { local }) => local?.show(),
+    POST: (call, { local }) => local?.act(call),
   },
   '/v1/local/faults': {
     needs: ADMIN,
     isThere: isLocal,
-    GET: local((routes) => routes.showFaults()),
-    PUT: local((routes, call) => routes.setFaults(call)),
+    GET: (_, { local }) => local?.showFaults(),
+    PUT: (call, { local }) => local?.setFaults(call),
   },
   '/v1/chaos': {
     needs: ADMIN,
-    GET: ({ chaos, replica }) => chaosAnswer(chaos, replica.status()),
-    PUT: plain(async ({ chaos, replica }, asked) => {
-      await setChaos(chaos, asked);
+    GET: (_, { chaos, replica }) => chaosAnswer(chaos, replica.status()),
+    PUT: plain(async (call, { chaos, replica }) => {
+      await setChaos(chaos, call);
       return chaosAnswer(chaos, replica.status());
     }),
   },
   '/v1/chaos/campaign': {
     needs: ADMIN,
-    POST: ({ chaos }) => {
+    POST: (_, { chaos }) => {
       chaos.campaign();
-      return jsonAnswer(200, { status: 'ok' });
+      return OK;
     },
   },
-  '/v1/kv': { GET: past(scan), DELETE: simple(deletePrefix), hint: 'PUT /v1/kv/KEY stores a value' },
-  '/v1/kv/': { GET: past(getKey), PUT: simple(putKey), DELETE: simple(deleteKey) },
+  '/v1/kv': {
+    changeNeeds: SOME_WRITE,
+    GET: past(scan),
+    DELETE: deletePrefix,
+    hint: 'PUT /v1/kv/KEY stores a value',
+  },
+  '/v1/kv/': {
+    changeNeeds: (key) => [write(percentDecode(key))],
+    GET: past(getKey),
+    PUT: putKey,
+    DELETE: deleteKey,
+  },
   '/v1/history': { GET: past(history) },
   '/v1/folders': { GET: past(folders) },
   '/v1/search': { GET: past(search) },
-  '/v1/watch': {
-    isStream: true,
-    GET: ({ watches, reads = null }, asked) => watches.serve(asked, asked.rawQuery, reads),
-  },
-  '/v1/leases': { GET: simple(listLeases), POST: plain(simple(grantLease)) },
-  '/v1/leases/': { GET: simple(showLease), DELETE: plain(simple(revokeLease)) },
-  '/v1/leases/*/keep-alive': { POST: plain(simple(keepLeaseAlive)) },
-  '/v1/journals': { GET: simple(listJournals), hint: 'POST /v1/journals/NAME adds an entry' },
+  '/v1/watch': { isStream: true, GET: (call, { watches, reads }) => watches.serve(call, reads) },
+  '/v1/leases': { changeNeeds: SOME_WRITE, GET: listLeases, POST: plain(grantLease) },
+  '/v1/leases/': { GET: showLease, DELETE: plain(revokeLease) },
+  '/v1/leases/*/keep-alive': { POST: plain(keepLeaseAlive) },
+  '/v1/journals': { GET: listJournals, hint: 'POST /v1/journals/NAME adds an entry' },
   '/v1/journals/': {
-    GET: ({ requester, watches }, asked) =>
-      readEntries(requester, watches, asked, asked.rawKey, asked.rawQuery),
-    POST: plain(simple(appendEntry)),
+    changeNeeds: (name) => [ofJournal('write', percentDecode(name).toString())],
+    GET: (call, { watches }) => readEntries(call, watches),
+    POST: plain(appendEntry),
   },
-  '/v1/queues/': { GET: simple(queueRoute), POST: simple(queueRoute), DELETE: plain(simple(queueRoute)) },
+  '/v1/queues/': { changeNeeds: SOME_WRITE, GET: queueRoute, POST: queueRoute, DELETE: plain(queueRoute) },
   '/v1/schedules/': {
-    GET: simple(scheduleRoute),
-    PUT: simple(scheduleRoute),
-    DELETE: plain(simple(scheduleRoute)),
+    changeNeeds: SOME_WRITE,
+    GET: scheduleRoute,
+    PUT: scheduleRoute,
+    DELETE: plain(scheduleRoute),
   },
-  '/v1/txn': { POST: plain(simple(postTxn)) },
-  '/v1/outcome': { POST: plain(simple(postOutcome)) },
-  '/v1/compact': { POST: plain(simple(postCompact)) },
-  '/v1/restore': { POST: simple(restore) },
-  '/v1/members': { GET: plain(simple(getMembers)), POST: plain(simple(postMembers)) },
+  '/v1/txn': { POST: plain(postTxn) },
+  '/v1/outcome': { POST: plain(postOutcome) },
+  '/v1/compact': { changeNeeds: ADMIN, POST: plain(postCompact) },
+  '/v1/restore': { POST: plain(restore) },
+  '/v1/members': { changeNeeds: ADMIN, GET: plain(members), POST: plain(members) },
   '/v1/auth': {
-    GET: simple(getAuth),
-    POST: plain(({ requester, replica }, asked) => postAuth(requester, asked, replica.status())),
+    changeNeeds: ADMIN,
+    GET: getAuth,
+    POST: plain((call, { replica }) => postAuth(call, replica.status())),
   },
 };
 
@@ -255,47 +253,62 @@ export function needsOfRoute(method: string, path: string): readonly Need[] {
  */
 export async function route(
   shared: HttpTargets,
-  call: Call,
-  enter: (token: TokenId) => Promise<void> | undefined = () => undefined,
+  request: IncomingMessage,
+  response: ServerResponse,
+  expectsContinue: boolean,
+  enter: (token: TokenId) => Promise<void> | undefined,
 ): Promise<void> {
-  const { request, response } = call;
   const target = originForm(request.url ?? '');
   const mark = target.indexOf('?');
   const path = mark < 0 ? target : target.slice(0, mark);
   const rawQuery = mark < 0 ? '' : target.slice(mark + 1);
   const method = request.method === 'HEAD' ? 'GET' : (request.method ?? '');
   const page = method === 'GET' ? await pageAnswer(path, request.headers) : null;
-  if (page !== null) {
-    sendAnswer(request, response, page);
-    return;
-  }
+  if (page !== null) return sendAnswer(request, response, page);
   const token = tokenOf(request);
   const needs = needsOfRoute(method, path);
   const refusal = await shared.door.refusalOf(needs, token);
   if (refusal !== null) {
     const little = method === 'GET' && token === NO_TOKEN ? littleAnswer(shared, path, request) : null;
     if (little === null) throw new KvdError(refusal.code, refusal.message);
-    sendAnswer(request, response, little);
-    return;
+    return sendAnswer(request, response, little);
   }
   const [found, tail] = find(path);
   const wait = found?.needs !== undefined ? shared.replica.takeTurn(token) : null;
   if (wait !== null) throw new KvdError('KVD_OVERLOADED', wait);
   if (needs.length > 0) await enter(token);
-  if (found === undefined || found.isThere?.(shared, call) === false)
-    throw new KvdError('KVD_NOT_FOUND', 'there is no such path; keys are at /v1/kv/KEY');
+
   // ?key= is for keys that no path can have: every URL library takes the key `..` for the parent directory.
   const { rawKey, rest } = path === '/v1/kv' ? splitKey(rawQuery) : { rawKey: undefined, rest: rawQuery };
-  const chosen = rawKey === undefined ? found : (ROUTES['/v1/kv/'] ?? found);
-  const asked = { ...call, token, rawKey: rawKey ?? tail, rawQuery: rest };
+  const chosen = rawKey === undefined ? found : ROUTES['/v1/kv/'];
+  const call = new Call(
+    request,
+    response,
+    expectsContinue,
+    shared.requesters.of(token),
+    rawKey ?? tail,
+    rest,
+  );
+  if (chosen === undefined || chosen.isThere?.(call, shared) === false)
+    throw new KvdError('KVD_NOT_FOUND', 'there is no such path; keys are at /v1/kv/KEY');
   const handler = chosen.isStream && request.method === 'HEAD' ? undefined : chosen[method as 'GET'];
-  const answer =
-    handler === undefined || !METHODS.includes(method)
-      ? notAllowed(chosen.isStream ? (request.method ?? '') : method, chosen)
-      : await handler({ ...shared, requester: shared.requesters.of(token) }, asked);
-  if (answer !== undefined) sendAnswer(request, response, answer);
+  if (handler === undefined || !METHODS.includes(method))
+    return call.send(notAllowed(chosen.isStream ? (request.method ?? '') : method, chosen));
+  try {
+    const answer = await handler(call, shared);
+    if (answer !== undefined) call.send(answer);
+  } catch (error) {
+    const { changeNeeds = NOTHING } = chosen;
+    if (method === 'GET' || !(error instanceof KvdError && BAD_REQUESTS.includes(error.code))) throw error;
+    const lack = await shared.door.refusalOf(
+      typeof changeNeeds === 'function' ? changeNeeds(call.rawKey) : changeNeeds,
+      token,
+    );
+    throw lack?.code === 'KVD_FORBIDDEN' ? new KvdError(lack.code, lack.message) : error;
+  }
 }
 
+const BAD_REQUESTS: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
 const METHODS = ['GET', 'PUT', 'POST', 'DELETE'];
 
 /** The little that somebody without a token may see. Null: nothing. */

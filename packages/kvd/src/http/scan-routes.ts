@@ -3,61 +3,51 @@
  * pages have the revision of the first one (Kvd-Revision), so the client sees one state, unless that revision
  * is compacted meanwhile.
  */
-import type { IncomingMessage } from 'node:http';
-import { entryJson, type Response, type ScanPage, type ScanRequest } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
+import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import { PLAIN_SCAN } from '@kvd/store';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
-import { jsonAnswer, sendAnswer } from './respond.js';
-
-const KNOWN = [
-  'prefix',
-  'from',
-  'to',
-  'limit',
-  'reverse',
-  'keys_only',
-  'count_only',
-  'consistency',
-  'revision',
-];
+import type { Query } from './query.js';
+import { type Answer, jsonAnswer } from './respond.js';
 
 /** Larger pages would make more garbage than a leader can collect while dozens of clients scan. */
 const PAGE_ENTRIES = 1024;
 
-export async function scan(
-  requester: Requester,
-  { request, response }: Call,
-  rawQuery: string,
-): Promise<void> {
-  const first = readScan(request, rawQuery);
-  const page = await firstPage(requester, first);
-  const pages = (): AsyncGenerator<ScanPage> => followPages(requester, first, page);
-  const headers = { 'Kvd-Revision': String(page.revision) };
-  if (first.countOnly) {
-    let count = 0;
-    for await (const each of pages()) count += each.count;
-    sendAnswer(request, response, jsonAnswer(200, { count }, headers));
-    return;
-  }
-  await sendJsonLines(request, response, headers, () => linesOf(pages(), first.keysOnly));
-}
-
-function readScan(request: IncomingMessage, rawQuery: string): ScanRequest {
-  const query = new Query(rawQuery, KNOWN);
-  return {
-    type: 'scan',
-    timeoutMs: timeoutOf(request),
-    consistency: query.consistency(),
-    ...query.range(),
+export async function scan(call: Call): Promise<Answer | void> {
+  const query = call.query(
+    'prefix',
+    'from',
+    'to',
+    'limit',
+    'reverse',
+    'keys_only',
+    'count_only',
+    'consistency',
+    'revision',
+  );
+  const first = scanOf(call, {
+    ...askedIn(query),
     limit: query.limit(),
     keysOnly: query.flag('keys_only'),
     countOnly: query.flag('count_only'),
-    revision: query.revision(),
     reverse: query.flag('reverse'),
-  };
+  });
+  const page = await firstPage(call, first);
+  const pages = (): AsyncGenerator<ScanPage> => followPages(call, first, page);
+  if (!first.countOnly) return sendJsonLines(call, page.revision, () => linesOf(pages(), first.keysOnly));
+  let count = 0;
+  for await (const each of pages()) count += each.count;
+  return jsonAnswer(200, { count }, { 'Kvd-Revision': String(page.revision) });
+}
+
+/** A linearizable scan of everything, but for what is given. */
+export function scanOf({ timeoutMs }: Call, given: Partial<ScanRequest>): ScanRequest {
+  return { ...PLAIN_SCAN, timeoutMs, consistency: 'linearizable', ...given };
+}
+
+/** What every query of a range may say. */
+export function askedIn(query: Query): Partial<ScanRequest> {
+  return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
 }
 
 /** `left` is the number of entries that are still wanted. 0: all. */
@@ -68,15 +58,13 @@ function onePage(scan: ScanRequest, left: number): ScanRequest {
 }
 
 /** The first page of entries, for followPages(). */
-export async function firstPage(requester: Requester, scan: ScanRequest): Promise<ScanPage> {
-  return asPage(await requester.request(onePage(scan, scan.limit)));
+export function firstPage(call: Call, scan: ScanRequest): Promise<ScanPage> {
+  return call.read('page', onePage(scan, scan.limit));
 }
-
-const asPage = (response: Response): ScanPage => mustBe(response, 'page');
 
 /** Yields the first page and the following ones, until the end or the limit. */
 export async function* followPages(
-  requester: Requester,
+  call: Call,
   first: ScanRequest,
   firstPage: ScanPage,
 ): AsyncGenerator<ScanPage, void, undefined> {
@@ -90,7 +78,7 @@ export async function* followPages(
       if (left <= 0) return;
     }
     const rest = first.reverse ? { to: page.next } : { from: page.next };
-    page = asPage(await requester.request({ ...onePage(first, left), ...rest, revision: page.revision }));
+    page = await call.read('page', { ...onePage(first, left), ...rest, revision: page.revision });
   }
 }
 
@@ -107,7 +95,7 @@ function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<obj
  * Reads on at the revision of the first page. This replica mostly knows it, which saves asking the leader for
  * each page.
  */
-export async function readOn(requester: Requester, scan: ScanRequest): Promise<ScanPage> {
-  const here = await requester.request({ ...scan, consistency: 'stale' });
-  return here.type === 'page' ? here : asPage(await requester.request(scan));
+export async function readOn(call: Call, scan: ScanRequest): Promise<ScanPage> {
+  const here = await call.requester.request({ ...scan, consistency: 'stale' });
+  return here.type === 'page' ? here : call.read('page', scan);
 }

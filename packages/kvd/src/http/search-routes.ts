@@ -2,25 +2,23 @@
  * GET /v1/search finds bytes in keys and values. It reads page by page, each in turns with other long answers, and
  * ends after a bounded amount of work with the place to go on from.
  */
+import { isAscii, isUtf8 } from 'node:buffer';
 import {
   bytesField,
   type Entry,
   entryJson,
-  KvdError,
   refuseAt,
   type ScanPage,
   type ScanRequest,
   type Sieve,
 } from '@kvd/protocol';
-import type { Requester } from '../requests/requester.js';
+import { asBuffer } from '@kvd/store';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { Query, timeoutOf } from './query.js';
-import { firstPage, readOn } from './scan-routes.js';
-import { type Find, finderOf, excerptOf } from './text-finder.js';
+import { bad } from './query.js';
+import { askedIn, firstPage, readOn, scanOf } from './scan-routes.js';
 import { turnOfLongAnswers } from './turns.js';
 
-const KNOWN = ['text', 'words', 'prefix', 'in', 'ignore_case', 'from', 'limit', 'revision', 'consistency'];
 /** Keys of a page. The replica does nothing else while it makes one. */
 const PAGE_ENTRIES = 1024;
 const DEFAULT_LIMIT = 100;
@@ -45,36 +43,33 @@ interface Asked {
   readonly limit: number;
 }
 
-export async function search(requester: Requester, call: Call, rawQuery: string): Promise<void> {
-  const asked = readSearch(call, rawQuery);
-  const page = await firstPage(requester, asked.scan);
-  const headers = { 'Kvd-Revision': String(page.revision) };
-  const isGone = (): boolean => call.response.destroyed;
-  await sendJsonLines(call.request, call.response, headers, () => linesOf(requester, asked, page, isGone));
+export async function search(call: Call): Promise<void> {
+  const asked = readSearch(call);
+  const page = await firstPage(call, asked.scan);
+  await sendJsonLines(call, page.revision, () => linesOf(call, asked, page));
 }
 
-function readSearch({ request }: Call, rawQuery: string): Asked {
-  const query = new Query(rawQuery, KNOWN);
+function readSearch(call: Call): Asked {
+  const query = call.query(
+    'text',
+    'words',
+    'prefix',
+    'in',
+    'ignore_case',
+    'from',
+    'limit',
+    'revision',
+    'consistency',
+  );
   const text = query.bytes('text');
-  if (text === undefined || text.length === 0)
-    throw new KvdError('KVD_BAD_REQUEST', 'there is no text to search for');
+  if (text === undefined || text.length === 0) throw bad('there is no text to search for');
   const ignoresCase = query.flag('ignore_case');
   const bytesMax = ignoresCase ? IGNORE_CASE_BYTES_MAX : TEXT_BYTES_MAX;
   if (text.length > bytesMax) refuseAt('text', `must have at most ${bytesMax} bytes`);
-  const place = Buffer.from(query.bytes('in') ?? 'both').toString();
+  const place = query.text('in') ?? 'both';
   if (place !== 'keys' && place !== 'values' && place !== 'both')
     refuseAt('in', 'must be keys, values or both');
-  const scan: ScanRequest = {
-    type: 'scan',
-    timeoutMs: timeoutOf(request),
-    consistency: query.consistency(),
-    ...query.range(),
-    limit: PAGE_ENTRIES,
-    keysOnly: place === 'keys',
-    countOnly: false,
-    revision: query.revision(),
-    reverse: false,
-  };
+  const scan = scanOf(call, { ...askedIn(query), limit: PAGE_ENTRIES, keysOnly: place === 'keys' });
   const isWords = query.flag('words');
   // The longest is in the fewest keys, so it is looked for first.
   const texts = isWords ? wordsIn(text).sort((a, b) => b.length - a.length) : [text];
@@ -99,18 +94,12 @@ function wordsIn(text: Uint8Array): Uint8Array[] {
     if (end > start) words.push(text.subarray(start, end));
     start = end + 1;
   }
-  if (words.length === 0 || words.length > WORDS_MAX)
-    throw new KvdError('KVD_BAD_REQUEST', `a search takes 1 to ${WORDS_MAX} words`);
+  if (words.length === 0 || words.length > WORDS_MAX) throw bad(`a search takes 1 to ${WORDS_MAX} words`);
   return words;
 }
 
 /** Yields the hits. The last line says where to go on, unless the end was reached. */
-async function* linesOf(
-  requester: Requester,
-  asked: Asked,
-  firstOne: ScanPage,
-  isGone: () => boolean,
-): AsyncGenerator<Iterable<object>> {
+async function* linesOf(call: Call, asked: Asked, firstOne: ScanPage): AsyncGenerator<Iterable<object>> {
   const { scan, limit } = asked;
   let page = firstOne;
   let { from } = scan;
@@ -130,7 +119,7 @@ async function* linesOf(
       const next = more?.key ?? page.next;
       if (next === null) return yield hits;
       const before = { ...scan, from, to: next, revision: page.revision, countOnly: true, limit: 0 };
-      const { count } = more === undefined ? page : await readOn(requester, before);
+      const { count } = more === undefined ? page : await readOn(call, before);
       return yield [...hits, goOnFrom(next, keys + count)];
     }
     keys += page.count;
@@ -138,9 +127,9 @@ async function* linesOf(
     if (keys >= KEYS_MAX || bytes >= BYTES_MAX) return yield [...hits, goOnFrom(page.next, keys)];
     yield hits;
     await turnOfLongAnswers();
-    if (isGone()) return;
+    if (call.response.destroyed) return;
     from = page.next;
-    page = await readOn(requester, { ...scan, from, revision: page.revision });
+    page = await readOn(call, { ...scan, from, revision: page.revision });
   }
 }
 
@@ -162,4 +151,58 @@ function hitIn(entry: Entry, { place, finds, showsValues }: Asked): object | nul
   const at = inValue.find((hit) => hit !== null) ?? (showsValues ? { start: 0, end: 0 } : null);
   const line = entryJson(entry, true);
   return at === null ? line : { ...line, ...bytesField('excerpt', excerptOf(entry.value, at)) };
+}
+
+// Finds text in bytes, and cuts out what is around it. Pure.
+
+export interface Hit {
+  readonly start: number;
+  readonly end: number;
+}
+
+/** Where the first hit in these bytes is, from `start` on. Null: there is none. */
+export type Find = (bytes: Uint8Array, start?: number) => Hit | null;
+
+/** Without `ignoreCase` any bytes are found. @throws KvdError KVD_BAD_REQUEST: bytes that are no text have no case */
+export function finderOf(wanted: Uint8Array, ignoreCase: boolean): Find {
+  if (!ignoreCase) {
+    return (bytes, from = 0) => {
+      const start = asBuffer(bytes).indexOf(wanted, from);
+      return start < 0 ? null : { start, end: start + wanted.length };
+    };
+  }
+  if (!isUtf8(wanted)) throw bad('ignore_case needs a text in UTF-8');
+  const pattern = asBuffer(wanted)
+    .toString('utf8')
+    .replaceAll(/[\\^$.*+?()[\]{}|/]/g, String.raw`\$&`);
+  // As latin1 every byte is a character, so a text in ASCII is found between any other bytes.
+  return isAscii(wanted)
+    ? finderWith(new RegExp(pattern, 'i'), 'latin1')
+    : finderWith(new RegExp(pattern, 'iu'), 'utf8');
+}
+
+function finderWith(pattern: RegExp, encoding: 'latin1' | 'utf8'): Find {
+  return (bytes, from = 0) => {
+    const text = asBuffer(bytes).toString(encoding, from);
+    const found = pattern.exec(text);
+    if (found === null) return null;
+    const start = from + Buffer.byteLength(text.slice(0, found.index), encoding);
+    return { start, end: start + Buffer.byteLength(found[0], encoding) };
+  };
+}
+
+const BEFORE_BYTES = 40;
+const EXCERPT_BYTES = 200;
+
+/** Cuts out what is around the hit, without cutting a character of UTF-8 in two. */
+export function excerptOf(bytes: Uint8Array, { start, end }: Hit): Uint8Array {
+  let from = Math.max(0, start - BEFORE_BYTES);
+  while (from < start && isInCharacter(bytes[from])) from += 1;
+  let to = Math.min(bytes.length, Math.max(end, from + EXCERPT_BYTES));
+  while (to > end && isInCharacter(bytes[to])) to -= 1;
+  return bytes.subarray(from, to);
+}
+
+function isInCharacter(byte = 0): boolean {
+  return (byte & 0xc0) === 0x80;
 }

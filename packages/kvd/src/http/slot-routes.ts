@@ -8,11 +8,9 @@ import { onOneClock } from '../live/one-clock.js';
 import type { SlotInquiry, Told } from '../live/slot-inquiry.js';
 import type { SlotReader } from '../live/slot-reader.js';
 import type { SlotTimes } from '../live/slot-times.js';
-import type { Requester } from '../requests/requester.js';
 import type { Call } from './call.js';
 import { sendJsonLines } from './json-lines.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { bad, type Query } from './query.js';
 
 const LAST = 50;
 const LAST_MAX = 500;
@@ -28,51 +26,46 @@ export interface SlotSources {
 }
 
 export class SlotRoutes {
-  readonly #sources: SlotSources;
+  constructor(private readonly sources: SlotSources) {}
 
-  constructor(sources: SlotSources) {
-    this.#sources = sources;
-  }
-
-  async serve(requester: Requester, { request, response }: Call, rawQuery: string): Promise<void> {
-    const query = new Query(rawQuery, KNOWN);
+  async serve(call: Call): Promise<void> {
+    const query = call.query(...KNOWN);
     if (KNOWN.filter((name) => query.bytes(name) !== undefined).length > 1)
-      throw new KvdError('KVD_BAD_REQUEST', `only one of ${KNOWN.join(', ')} can be given`);
-    const lines = await this.#find(requester, query, timeoutOf(request));
-    await sendJsonLines(request, response, {}, () => [lines]);
+      throw bad(`only one of ${KNOWN.join(', ')} can be given`);
+    const lines = await this.#find(call, query);
+    await sendJsonLines(call, null, () => [lines]);
   }
 
-  async #find(requester: Requester, query: Query, timeoutMs: number): Promise<readonly JsonFields[]> {
-    const { times, inquiry, reader, status } = this.#sources;
+  async #find(call: Call, query: Query): Promise<readonly JsonFields[]> {
+    const { times, inquiry, reader, status } = this.sources;
     const newest = Math.max(times.newest, status().chosenThrough);
-    const one = query.wholeNumber('slot', 1, Number.MAX_SAFE_INTEGER);
+    const one = query.wholeNumber('slot');
     if (one !== undefined) return this.#describe(one, one);
-    const operation = operationIn(query);
-    if (operation !== null) {
+    const operation = query.text('operation');
+    if (operation !== undefined) {
+      if (parseOperationId(operation) === null)
+        throw bad('operation must be the id of an operation, SESSION.NUMBER');
       const slot = await reader.slotWith(operation, newest, status().cutThrough + 1);
       if (slot === null)
         throw new KvdError('KVD_NOT_FOUND', `the log has no operation ${operation}, or no longer`);
       return this.#describe(slot, slot);
     }
     const key = query.bytes('key');
-    const change =
-      key === undefined
-        ? query.wholeNumber('revision', 1, Number.MAX_SAFE_INTEGER)
-        : await newestChange(requester, key, timeoutMs);
+    const change = key === undefined ? query.wholeNumber('revision') : await newestChange(call, key);
     if (change === undefined) {
       const last = query.wholeNumber('last', 1, LAST_MAX) ?? LAST;
       return this.#describe(Math.max(1, newest - last + 1), newest);
     }
     const remembered = await inquiry.slotOf(change);
     if (remembered !== null) return this.#describe(remembered, remembered, change);
-    const done = await historyOf(requester, change, timeoutMs);
+    const done = await historyOf(call, change);
     const found = await reader.slotWith(done.operation, newest, status().cutThrough + 1);
     return found === null ? [done.line] : this.#describe(found, found, change);
   }
 
   /** @param revision the revision that was asked for, if any */
   async #describe(from: number, through: number, revision?: number): Promise<readonly JsonFields[]> {
-    const { inquiry, reader, times } = this.#sources;
+    const { inquiry, reader, times } = this.sources;
     const slots = Array.from({ length: through - from + 1 }, (_, index) => from + index);
     const answers = await inquiry.timesOf(slots);
     const commandsMax = slots.length === 1 ? Number.POSITIVE_INFINITY : COMMANDS_SHOWN;
@@ -97,23 +90,14 @@ function timesIn({ id, times }: Told, index: number): JsonFields {
   return times === null ? { id, ...NOWHERE, silent: true } : { id, ...(times[index] ?? NOWHERE) };
 }
 
-function operationIn(query: Query): string | null {
-  const bytes = query.bytes('operation');
-  if (bytes === undefined) return null;
-  const text = Buffer.from(bytes).toString();
-  if (parseOperationId(text) !== null) return text;
-  throw new KvdError('KVD_BAD_REQUEST', 'operation must be the id of an operation, SESSION.NUMBER');
-}
-
 /** The revision that changed or deleted a key last. @throws KvdError KVD_NOT_FOUND: nothing is known of the key */
-async function newestChange(requester: Requester, key: Uint8Array, timeoutMs: number): Promise<number> {
-  if (key.length === 0) throw new KvdError('KVD_BAD_REQUEST', 'the key is empty');
-  const read = { timeoutMs, consistency: 'linearizable' } as const;
-  const { entry } = mustBe(await requester.request({ ...read, type: 'get', key, revision: 0 }), 'entry');
+async function newestChange(call: Call, key: Uint8Array): Promise<number> {
+  if (key.length === 0) throw bad('the key is empty');
+  const { entry } = await call.read('entry', { type: 'get', key, revision: 0 });
   if (entry !== null) return entry.modRevision;
   const before = { revision: 0, index: 0 };
-  const back = { ...read, type: 'history-back', ...rangeOfKey(key), before, limit: 1 } as const;
-  const [last] = mustBe(await requester.request(back), 'history').revisions;
+  const back = await call.read('history', { type: 'history-back', ...rangeOfKey(key), before, limit: 1 });
+  const [last] = back.revisions;
   if (last !== undefined) return last.revision;
   throw new KvdError('KVD_NOT_FOUND', 'there is no such key, and the history has nothing about it');
 }
@@ -123,14 +107,12 @@ async function newestChange(requester: Requester, key: Uint8Array, timeoutMs: nu
  * operation, if it had one.
  */
 async function historyOf(
-  requester: Requester,
+  call: Call,
   revision: number,
-  timeoutMs: number,
 ): Promise<{ readonly line: JsonFields; readonly operation: string }> {
   const all = { from: new Uint8Array(0), to: new Uint8Array(0) };
   const start = { revision, index: 0 };
-  const read = { type: 'history', timeoutMs, consistency: 'linearizable' } as const;
-  const page = mustBe(await requester.request({ ...read, ...all, start, limit: 1 }), 'history');
+  const page = await call.read('history', { type: 'history', ...all, start, limit: 1 });
   const [done] = page.revisions;
   if (done?.revision !== revision)
     throw new KvdError('KVD_NOT_FOUND', `the history has nothing about revision ${revision}`);

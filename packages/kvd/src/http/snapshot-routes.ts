@@ -9,14 +9,16 @@
  * replica has, even without a quorum. With ?archive=true, the log can be replayed on it (log-routes.ts).
  */
 import type { ServerResponse } from 'node:http';
-import { KvdError } from '@kvd/protocol';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { KvdError, type ScanRequest } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
-import { BackupWriter, type KvState } from '@kvd/store';
+import { asPromise, BackupWriter, type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/store';
+import { messageOf } from '../basics.js';
 import type { Requester } from '../requests/requester.js';
-import type { Call } from './call.js';
+import { type Call, mustBe } from './call.js';
 import { drained } from './json-lines.js';
-import { Query, timeoutOf } from './query.js';
-import { mustBe } from './reads.js';
+import { ONLY_LOOK } from './member-routes.js';
+import { COMMON_HEADERS } from './respond.js';
 
 /** Each snapshot keeps LevelDB from dropping older data, and uses a part of the only thread. */
 const SNAPSHOTS_MAX = 2;
@@ -26,17 +28,13 @@ const PART_BYTES = 128 * 1024;
 const POLL_MS = 10;
 
 /** A read that costs nothing. It is refused where the state may be wrong. */
-export const NEXT_TO_NOTHING = {
-  type: 'scan',
-  consistency: 'stale',
-  from: new Uint8Array(0),
-  to: new Uint8Array(0),
-  limit: 1,
-  keysOnly: true,
-  countOnly: false,
-  reverse: false,
-  revision: 0,
-} as const;
+export const NEXT_TO_NOTHING: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
+
+/** @throws KvdError KVD_UNAVAILABLE: there is none */
+export function mustHave<State>(state: State | null): State {
+  if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
+  return state;
+}
 
 export type BackupState = Pick<KvState, 'durableThrough' | 'openDurable'>;
 
@@ -51,29 +49,19 @@ export interface SnapshotPorts {
 }
 
 export class SnapshotStreams {
-  readonly #ports: SnapshotPorts;
-  readonly #snapshotsMax: number;
   #open = 0;
 
-  constructor(ports: SnapshotPorts, snapshotsMax = SNAPSHOTS_MAX) {
-    this.#ports = ports;
-    this.#snapshotsMax = snapshotsMax;
-  }
+  constructor(private readonly ports: SnapshotPorts) {}
 
   /** Sends a snapshot, until its end or until the client leaves. @throws KvdError before anything was sent */
-  async serve(
-    { request, response }: Call,
-    rawQuery: string,
-    requester: Pick<Requester, 'request'>,
-  ): Promise<void> {
-    const query = new Query(rawQuery, ['consistency', 'archive']);
+  async serve(call: Call, requester: Requester): Promise<void> {
+    const query = call.query('consistency', 'archive');
     const consistency = query.consistency();
     const forArchive = query.flag('archive');
-    const timeoutMs = timeoutOf(request);
-    const { state } = this.#ports;
-    if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
-    if (this.#open >= this.#snapshotsMax)
-      throw new KvdError('KVD_OVERLOADED', `more than ${this.#snapshotsMax} snapshots at once`);
+    const { response, timeoutMs } = call;
+    const state = mustHave(this.ports.state);
+    if (this.#open >= SNAPSHOTS_MAX)
+      throw new KvdError('KVD_OVERLOADED', `more than ${SNAPSHOTS_MAX} snapshots at once`);
     this.#open += 1;
     response.once('close', () => {
       this.#open -= 1;
@@ -90,54 +78,45 @@ export class SnapshotStreams {
   }
 
   /** Waits until this disk has everything that is acknowledged by now. @throws KvdError */
-  async #catchUp(
-    state: BackupState,
-    timeoutMs: number,
-    requester: Pick<Requester, 'request'>,
-  ): Promise<void> {
+  async #catchUp(state: BackupState, timeoutMs: number, requester: Requester): Promise<void> {
     const deadline = performance.now() + timeoutMs;
-    const members = { type: 'members', timeoutMs, change: null, plan: false, force: false } as const;
-    const { report } = mustBe(await requester.request(members), 'members');
+    const { report } = mustBe(
+      await requester.request({ type: 'members', timeoutMs, ...ONLY_LOOK }),
+      'members',
+    );
     while (state.durableThrough < report.chosenThrough) {
       if (performance.now() > deadline) {
         const message = `this replica is at slot ${state.durableThrough}, the cluster at ${report.chosenThrough}; ask another one, or for a stale snapshot`;
         throw new KvdError('KVD_TIMEOUT', message);
       }
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+      await sleep(POLL_MS);
     }
   }
 
-  #openBackup(state: BackupState, forArchive: boolean): Promise<BackupWriter> {
-    const { version, status, wallMs } = this.#ports;
+  async #openBackup(state: BackupState, forArchive: boolean): Promise<BackupWriter> {
+    const { version, status, wallMs } = this.ports;
     const { id: replicaId, clusterId } = status();
-    return new Promise((resolve, reject) => {
-      state.openDurable('present', (error, snapshot) => {
-        if (error !== null || snapshot === null) {
-          reject(new KvdError('KVD_UNAVAILABLE', `the state cannot be read: ${error?.message ?? ''}`));
-        } else if (snapshot.configurations.length === 0) {
-          snapshot.close();
-          reject(new KvdError('KVD_UNAVAILABLE', 'this replica knows no configuration yet'));
-        } else {
-          const origin = { version, clusterId, replicaId, wallMs: wallMs() };
-          resolve(new BackupWriter(snapshot, origin, forArchive));
-        }
-      });
+    const snapshot = await asPromise<StateSnapshot | null>((done) =>
+      state.openDurable('present', done),
+    ).catch((error: unknown) => {
+      throw new KvdError('KVD_UNAVAILABLE', `the state cannot be read: ${messageOf(error)}`);
     });
+    if (snapshot !== null && snapshot.configurations.length > 0)
+      return new BackupWriter(snapshot, { version, clusterId, replicaId, wallMs: wallMs() }, forArchive);
+    snapshot?.close();
+    throw new KvdError('KVD_UNAVAILABLE', 'this replica knows no configuration yet');
   }
 }
 
 async function sendBackup(response: ServerResponse, backup: BackupWriter): Promise<void> {
   response.writeHead(200, {
+    ...COMMON_HEADERS,
     'Content-Type': 'application/octet-stream',
-    'Cache-Control': 'no-store',
-    'X-Content-Type-Options': 'nosniff',
     'Kvd-Revision': String(backup.revision),
     'Kvd-Content-Hash': backup.contentHash,
   });
   for (;;) {
-    const part = await new Promise<Buffer | null>((resolve, reject) => {
-      backup.next(PART_BYTES, (error, next) => (error === null ? resolve(next) : reject(error)));
-    });
+    const part = await asPromise<Buffer | null>((done) => backup.next(PART_BYTES, done));
     if (response.destroyed) return;
     if (part === null) break;
     if (!response.write(part)) await drained(response);

@@ -14,8 +14,6 @@
 import type { ServerResponse } from 'node:http';
 import {
   eventJson,
-  hasRoomFor,
-  Holdings,
   KEY_BYTES_MAX,
   KvdError,
   type KvEvent,
@@ -25,15 +23,15 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type { ReplicaApi, WatchSink } from '@kvd/replica';
-import { tokenOf } from '../rights/identity.js';
+import { Shares } from '../basics.js';
 import type { ReadLog } from '../rights/read-log.js';
 import type { Call } from './call.js';
-import { lastEventIdOf, Query } from './query.js';
-import { dropWhenStalled, errorAnswer, jsonAnswer, sendAnswer } from './respond.js';
+import { lastEventIdOf } from './query.js';
+import { dropWhenStalled, errorAnswer, EVENT_STREAM_HEADERS, jsonAnswer } from './respond.js';
 
 /** Each watch counts as a request under way. Most places are kept for other requests. */
 const STREAMS_MAX = 512;
-const KNOWN = ['key', 'prefix', 'from', 'to', 'from_revision', 'previous'];
+
 /** Every stream is a sink of its own with one watch. */
 const WATCH_ID = 1;
 
@@ -42,34 +40,27 @@ type ProgressMessage = Extract<WatchMessage, { type: 'progress' }>;
 type EndedMessage = Extract<WatchMessage, { type: 'ended' }>;
 
 export class WatchStreams {
-  readonly #replica: Pick<ReplicaApi, 'watch' | 'forgetWatches'>;
-  readonly #streamsMax: number;
-  #open = 0;
-  readonly #openOf = new Holdings();
+  readonly #open: Shares;
 
-  constructor(replica: Pick<ReplicaApi, 'watch' | 'forgetWatches'>, streamsMax = STREAMS_MAX) {
-    this.#replica = replica;
-    this.#streamsMax = streamsMax;
+  constructor(
+    private readonly replica: Pick<ReplicaApi, 'watch' | 'forgetWatches'>,
+    streamsMax = STREAMS_MAX,
+  ) {
+    this.#open = new Shares(streamsMax);
   }
 
   /** Counts an answer that has no end. @throws KvdError KVD_OVERLOADED: there are too many */
-  enter({ request, response }: Call): void {
-    const token = tokenOf(request);
-    if (!hasRoomFor(this.#openOf.of(token), this.#open, this.#streamsMax))
-      throw new KvdError('KVD_OVERLOADED', `more than ${this.#streamsMax} watches over HTTP at once`);
-    this.#open += 1;
-    this.#openOf.add(token, 1);
-    response.once('close', () => {
-      this.#open -= 1;
-      this.#openOf.add(token, -1);
-    });
+  enter({ token, response }: Call): void {
+    if (!this.#open.hasRoom(token))
+      throw new KvdError('KVD_OVERLOADED', `more than ${this.#open.max} watches over HTTP at once`);
+    response.once('close', this.#open.take(token));
   }
 
   /**
    * Resolves with the first changes in the range; without any when nobody can tell any more, or when the client is gone.
    * @throws KvdError the watch was refused, or ended
    */
-  async change({ request, response }: Call, watched: WatchRequest): Promise<readonly KvEvent[]> {
+  async change({ token, response }: Call, watched: WatchRequest): Promise<readonly KvEvent[]> {
     let sink: WatchSink | null = null;
     let gone = (): void => undefined;
     try {
@@ -82,35 +73,34 @@ export class WatchStreams {
           else if (message.type === 'ended' && message.code === 'KVD_COMPACTED') resolve([]);
           else if (message.type === 'ended') reject(new KvdError(message.code, message.message));
         };
-        sink = { token: tokenOf(request), bufferedBytes: 0, tell };
-        this.#replica.watch(sink, WATCH_ID, watched);
+        sink = { token, bufferedBytes: 0, tell };
+        this.replica.watch(sink, WATCH_ID, watched);
       });
     } finally {
       response.off('close', gone);
-      if (sink !== null) this.#replica.forgetWatches(sink);
+      if (sink !== null) this.replica.forgetWatches(sink);
     }
   }
 
   /** Answers until either end closes the stream. */
-  serve(call: Call, rawQuery: string, reads: ReadLog | null = null): void {
-    const request = readWatch(call, rawQuery);
+  serve(call: Call, reads: ReadLog | null = null): void {
+    const request = readWatch(call);
     this.enter(call);
     const stream = new WatchStream(call);
-    call.response.once('close', () => this.#replica.forgetWatches(stream));
-    reads?.onWatch(stream.token, call.request.socket.remoteAddress ?? '', request);
-    this.#replica.watch(stream, WATCH_ID, request);
+    call.response.once('close', () => this.replica.forgetWatches(stream));
+    reads?.onWatch(call.token, call.remoteAddress, request);
+    this.replica.watch(stream, WATCH_ID, request);
   }
 }
 
 class WatchStream implements WatchSink {
   readonly token: TokenId;
-  readonly #call: Call;
+
   readonly #response: ServerResponse;
   readonly #marksAreEvents: boolean;
 
-  constructor(call: Call) {
-    this.token = tokenOf(call.request);
-    this.#call = call;
+  constructor(private readonly call: Call) {
+    this.token = call.token;
     this.#response = call.response;
     this.#marksAreEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
   }
@@ -125,11 +115,7 @@ class WatchStream implements WatchSink {
     switch (message.type) {
       case 'created':
         this.#response.writeHead(200, {
-          'Content-Type': 'text/event-stream',
-          'Cache-Control': 'no-store',
-          // Otherwise nginx holds events back until it has some KiB.
-          'X-Accel-Buffering': 'no',
-          'X-Content-Type-Options': 'nosniff',
+          ...EVENT_STREAM_HEADERS,
           'Kvd-Revision': String(message.revision),
         });
         this.#mark(`all events that follow are above revision ${message.revision}`, message.revision);
@@ -155,7 +141,7 @@ class WatchStream implements WatchSink {
     const ending = { code, message, resumeRevision };
     if (!this.#response.headersSent) {
       const { status, headers } = errorAnswer(code, message);
-      sendAnswer(this.#call.request, this.#response, jsonAnswer(status, ending, headers));
+      this.call.send(jsonAnswer(status, ending, headers));
       return;
     }
     this.#response.end(`event: ended\ndata: ${JSON.stringify(ending)}\n\n`);
@@ -183,16 +169,16 @@ function revisionOf(event: KvEvent): Revision {
   return event.type === 'put' ? event.entry.modRevision : event.modRevision;
 }
 
-function readWatch({ request }: Call, rawQuery: string): WatchRequest {
-  const query = new Query(rawQuery, KNOWN);
+function readWatch(call: Call): WatchRequest {
+  const query = call.query('key', 'prefix', 'from', 'to', 'from_revision', 'previous');
   const range = query.keyOrRange();
   if (range.from.length > KEY_BYTES_MAX) {
     const message = `the range begins with ${range.from.length} bytes; a key has at most ${KEY_BYTES_MAX}`;
     throw new KvdError('KVD_TOO_LARGE', message);
   }
-  const asked = query.wholeNumber('from_revision', 1, Number.MAX_SAFE_INTEGER) ?? 0;
+  const asked = query.wholeNumber('from_revision') ?? 0;
   const previous = query.flag('previous');
   // A client that comes back repeats its query and says here how far it got.
-  const lastEventId = lastEventIdOf(request);
+  const lastEventId = lastEventIdOf(call.request);
   return { ...range, fromRevision: lastEventId === undefined ? asked : lastEventId + 1, previous };
 }

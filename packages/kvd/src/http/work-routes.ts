@@ -64,7 +64,7 @@ async function nextJob(
     const success = [op.put(queue.keys.of('worker', worker.name), JSON.stringify({ room }), { lease })];
     return queue.change({ type: 'txn', compares: [], success, failure: [] });
   };
-  const renew = () => repeatable(queue.requester, queue.call.request, { type: 'lease-keep-alive', lease });
+  const renew = () => repeatable(queue.call, { type: 'lease-keep-alive', lease });
   const made = await make(1);
   let after = made.type === 'txn' ? made.revision - 1 : 0;
   while (performance.now() < untilMs && !queue.call.response.destroyed) {
@@ -146,7 +146,7 @@ export async function fail(queue: QueueCall): Promise<Answer> {
 
 export async function keepAlive(queue: QueueCall): Promise<Answer> {
   const { lease } = await heldJob(queue);
-  return repeatable(queue.requester, queue.call.request, { type: 'lease-keep-alive', lease }, (result) =>
+  return repeatable(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
     jsonAnswer(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
   );
 }

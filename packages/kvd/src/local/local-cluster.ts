@@ -8,13 +8,12 @@ import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 import { KvdError } from '@kvd/protocol';
+import type { Fields } from '../basics.js';
 import type { Clock } from '../clock.js';
 
 const KVCTL = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
 /** Time without a request after which the process of kvctl ends. */
 const IDLE_MS = 60_000;
-
-export type Fields = Readonly<Record<string, unknown>>;
 
 export class LocalCluster {
   readonly #directory: string;

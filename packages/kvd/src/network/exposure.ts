@@ -1,4 +1,5 @@
-/** Tells whether strangers can use a replica. */
+/** Tells whether strangers can use a replica, or read its data. */
+import { statSync } from 'node:fs';
 import type { HostPort } from '../options/addresses.js';
 import type { TlsSettings } from '../tls/certificates.js';
 import { isLoopback } from './loopback.js';
@@ -27,4 +28,11 @@ export function exposureOf(
   if (tls.clients === 'optional')
     return `it takes clients without a certificate or a token, so ${everybody}: turn on tokens, or start it with --tls-clients required`;
   return '';
+}
+
+/** Returns a warning if all users of the machine can get into the directory, or an empty text. Windows has no such mode. */
+export function whyOpenToAll(directory: string): string {
+  const mode = statSync(directory).mode & 0o777;
+  if (process.platform === 'win32' || (mode & 0o007) === 0) return '';
+  return `${directory} has mode ${mode.toString(8)}, so all users of this machine can read the data: run chmod 700 on it`;
 }

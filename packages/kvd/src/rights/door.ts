@@ -10,8 +10,6 @@ import {
   ANY_TOKEN,
   askerOf,
   type AuthReport,
-  hasRoomFor,
-  Holdings,
   type Need,
   NO_TOKEN,
   type Refusal,
@@ -19,6 +17,7 @@ import {
   type Response,
   type TokenId,
 } from '@kvd/protocol';
+import { Shares, within } from '../basics.js';
 
 export interface DoorMeans {
   readonly isWitness: boolean;
@@ -43,6 +42,11 @@ const FRESH_MS = 1_000;
 /** Time for the leader to answer: if nobody is refused without the answer, and if somebody is. */
 const PATIENCE_MS = 1_000;
 const CONFIRMATION_MS = 200;
+/**
+ * The same while nothing is known. The leader answers no replica that is not a member yet, and kvctl waits a second for
+ * the status of one.
+ */
+const FIRST_LEADER_MS = 400;
 const KNOWN_MAX = 1_000;
 /**
  * How many questions may be on their way at once: about tokens that are known here, and about all others. Strangers can
@@ -73,9 +77,8 @@ export class Door {
    * The leader's last answer about clients without a token, kept apart because there may be any number of them.
    */
   #stranger: Known | null = null;
-  /** The questions on their way about tokens that are known here. */
-  readonly #askingOf = new Holdings();
-  #askingKnown = 0;
+  /** The questions on their way about tokens that are known here, and about all others. */
+  readonly #askingKnown = new Shares(ASKING_MAX);
   #askingOthers = 0;
 
   constructor(means: DoorMeans) {
@@ -115,11 +118,12 @@ export class Door {
     // A cluster that has just been started has its first leader in a moment.
     if (!this.#means.hasLeader() && now !== NOT_KNOWN) return now;
     const isKnown = this.#isKnown(token);
-    if (!this.#mayAsk(token, isKnown)) return now ?? TOO_MANY;
-    this.#count(token, isKnown, 1);
-    const response = await this.#answerOf(token, now === null ? CONFIRMATION_MS : PATIENCE_MS).finally(() =>
-      this.#count(token, isKnown, -1),
-    );
+    const mayAsk = isKnown ? this.#askingKnown.hasRoom(token) : this.#askingOthers < ASKING_MAX;
+    if (!mayAsk) return now ?? TOO_MANY;
+    const onAnswer = isKnown ? this.#askingKnown.take(token) : this.#countOther();
+    // Operators stop chaos while leaders fail, and should not wait long.
+    const timeoutMs = now === null ? CONFIRMATION_MS : now === NOT_KNOWN ? FIRST_LEADER_MS : PATIENCE_MS;
+    const response = await within(timeoutMs, this.#means.ask(token, timeoutMs)).finally(onAnswer);
     // A member that does not know tokens keeps rights from being on.
     if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
     if (response?.type !== 'auth') return otherwise();
@@ -134,34 +138,9 @@ export class Door {
     return this.#means.refusalOf(ANY_TOKEN, token) === null;
   }
 
-  #mayAsk(token: TokenId, isKnown: boolean): boolean {
-    if (!isKnown) return this.#askingOthers < ASKING_MAX;
-    return hasRoomFor(this.#askingOf.of(token), this.#askingKnown, ASKING_MAX);
-  }
-
-  #count(token: TokenId, isKnown: boolean, change: 1 | -1): void {
-    if (!isKnown) {
-      this.#askingOthers += change;
-      return;
-    }
-    this.#askingKnown += change;
-    this.#askingOf.add(token, change);
-  }
-
-  /**
-   * The leader's answer; null: there was none in time. Operators stop chaos while leaders fail, and should not
-   * wait long.
-   */
-  async #answerOf(token: TokenId, timeoutMs: number): Promise<Response | null> {
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<null>((resolve) => {
-      timer = setTimeout(resolve, timeoutMs, null);
-    });
-    try {
-      return await Promise.race([this.#means.ask(token, timeoutMs), late]);
-    } finally {
-      clearTimeout(timer);
-    }
+  #countOther(): () => void {
+    this.#askingOthers += 1;
+    return () => (this.#askingOthers -= 1);
   }
 
   #keep(token: TokenId, report: AuthReport): void {
@@ -198,9 +177,16 @@ function needsAdmin(needs: readonly Need[]): boolean {
   return needs.some(({ type }) => type === 'admin' || type === 'backup');
 }
 
-function judge(needs: readonly Need[], { enabled, name, admin, tokens }: AuthReport): Refusal | null {
+function judge(
+  needs: readonly Need[],
+  { enabled, name, admin, tokens, roles: all = [] }: AuthReport,
+): Refusal | null {
   if (!enabled) return null;
-  const { roles = [] } = tokens.find((token) => token.name === name)?.more ?? {};
-  const asker = name === '' && !admin ? null : askerOf({ name, rights: { admin, grants: [] }, roles });
+  const own = tokens.find((token) => token.name === name);
+  const { roles = [], ranges = [] } = own?.more ?? {};
+  const rights = { admin, grants: own?.rights.grants ?? [] };
+  const ofRoles = all.flatMap((role) => (roles.includes(role.name) ? role.ranges : []));
+  const asker =
+    name === '' && !admin ? null : askerOf({ name, rights, roles, ranges: [...ranges, ...ofRoles] });
   return refusalOf(needs, asker, NOBODY);
 }

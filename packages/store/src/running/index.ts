@@ -100,3 +100,7 @@ export { type OnWait, type Patience, readInProcess } from './verify/reader-proce
 export { tryDisk } from './verify/try-disk.js';
 export { type Check, Verification } from './verify/verification.js';
 export { checkTablesInChild, untilItAnswers, verifyInChild } from './verify/verify-child.js';
+
+export { PLAIN_SCAN } from './state/key-range.js';
+
+export { compacted } from './history/refusal.js';

@@ -1,4 +1,5 @@
 /** Ranges of user keys, in memory and on disk. */
+import type { ScanRequest } from '@kvd/protocol';
 import type { KeyRange } from '../../database/ordered-store.js';
 import { generationPrefix, KIND_KEY, kvKey } from './state-records.js';
 
@@ -17,3 +18,17 @@ export function diskRange(generation: number, { from, to }: TextRange): KeyRange
   const end = Buffer.concat([prefix, Buffer.of(KIND_KEY + 1)]);
   return { gte: kvKey(prefix, from), lt: to === '' ? end : kvKey(prefix, to) };
 }
+
+/** A scan of all keys as they are here and now. Others are made of it. */
+export const PLAIN_SCAN: ScanRequest = {
+  type: 'scan',
+  timeoutMs: 0,
+  consistency: 'stale',
+  from: new Uint8Array(0),
+  to: new Uint8Array(0),
+  limit: 0,
+  keysOnly: false,
+  countOnly: false,
+  revision: 0,
+  reverse: false,
+};

@@ -1,0 +1,61 @@
+/** Small things that many parts of the daemon need. */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import { hasRoomFor, Holdings, type TokenId } from '@kvd/protocol';
+import type { LogStore } from '@kvd/replica';
+import { asPromise } from '@kvd/store';
+
+import * as v from 'valibot';
+
+export type Fields = Readonly<Record<string, unknown>>;
+
+export const MIB = 1024 * 1024;
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** Waits for `work`, but at most `ms`. Null: it took longer. */
+export async function within<T>(ms: number, work: Promise<T>): Promise<T | null> {
+  let timer: NodeJS.Timeout | undefined;
+  const deadline = new Promise<null>((resolve) => {
+    timer = setTimeout(resolve, ms, null);
+  });
+  return Promise.race([work, deadline]).finally(() => clearTimeout(timer));
+}
+
+/** Counts what tokens hold of something that has a limit. Those who hold little have a reserve (hasRoomFor). */
+export class Shares {
+  readonly #held = new Holdings();
+  #all = 0;
+
+  constructor(readonly max: number) {}
+
+  hasRoom(token: TokenId, size = 1): boolean {
+    return hasRoomFor(this.#held.of(token) + size - 1, this.#all + size - 1, this.max);
+  }
+
+  /** Returns the function that gives it back. */
+  take(token: TokenId, size = 1): () => void {
+    const count = (change: number): void => {
+      this.#all += change;
+      this.#held.add(token, change);
+    };
+    count(size);
+    return () => count(-size);
+  }
+}
+
+/** A whole number between these two, in a schema. */
+export function integerIn(min: number, max = Number.POSITIVE_INFINITY): v.GenericSchema<number> {
+  return v.pipe(v.number(), v.integer(), v.minValue(min), v.maxValue(max));
+}
+
+/** Reads slots of the log: at least one if it has the first, and about `bytesMax`. */
+export function readLog(
+  log: Pick<LogStore, 'read'>,
+  from: Slot,
+  through: Slot,
+  bytesMax: number,
+): Promise<readonly LogEntry[]> {
+  return asPromise((done) => log.read(from, through, bytesMax, done));
+}
