@@ -19,6 +19,7 @@ import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
 import { Requester } from '../src/requests/requester.js';
 import { Call } from '../src/http/call.js';
+import { tokenOf } from '../src/rights/identity.js';
 
 const DEADLINE_MS = 20_000;
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -54,7 +55,7 @@ async function serve(t: Test, streamsMax?: number) {
   const streams = new WatchStreams(replica, streamsMax);
   const server: Server = createServer((request, response) => {
     try {
-      const requester = new Requester(new FakeReplica());
+      const requester = new Requester(new FakeReplica(), tokenOf(request));
       streams.serve(
         new Call(request, response, false, requester, '', (request.url ?? '').split('?')[1] ?? ''),
       );

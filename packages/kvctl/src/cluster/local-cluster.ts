@@ -238,7 +238,9 @@ export class LocalCluster {
   }
 
   private ask(id: number, target: string): Promise<HttpAnswer> {
-    return httpCall('GET', this.addressOf(id), target, PROBE_MS, undefined, { tls: this.tls });
+    // Without a token: a replica that is no member yet cannot judge one, and tells its role to everybody.
+    const how = { tls: this.tls, headers: { authorization: '' } };
+    return httpCall('GET', this.addressOf(id), target, PROBE_MS, undefined, how);
   }
 
   private joinedOf(id: number): Joined | undefined {
