@@ -96,14 +96,14 @@ export class SnapshotStreams {
   async #openBackup(state: BackupState, forArchive: boolean): Promise<BackupWriter> {
     const { version, status, wallMs } = this.ports;
     const { id: replicaId, clusterId } = status();
-    const snapshot = await asPromise<StateSnapshot | null>((done) =>
-      state.openDurable('present', done),
-    ).catch((error: unknown) => {
-      throw new KvdError('KVD_UNAVAILABLE', `the state cannot be read: ${messageOf(error)}`);
-    });
-    if (snapshot !== null && snapshot.configurations.length > 0)
+    const snapshot = await asPromise<StateSnapshot>((done) => state.openDurable('present', done)).catch(
+      (error: unknown) => {
+        throw new KvdError('KVD_UNAVAILABLE', `the state cannot be read: ${messageOf(error)}`);
+      },
+    );
+    if (snapshot.configurations.length > 0)
       return new BackupWriter(snapshot, { version, clusterId, replicaId, wallMs: wallMs() }, forArchive);
-    snapshot?.close();
+    snapshot.close();
     throw new KvdError('KVD_UNAVAILABLE', 'this replica knows no configuration yet');
   }
 }

@@ -121,6 +121,7 @@ export const DATA_BUGS: readonly Bug[] = [
         'history',
         (history) => (query, done) =>
           history(query, (error, page) => {
+            if (error !== null) return done(error, page);
             const revisions = page.revisions.filter(({ revision }) => revision > installed);
             done(error, { ...page, revisions });
           }),
@@ -130,7 +131,7 @@ export const DATA_BUGS: readonly Bug[] = [
         'getAt',
         (getAt) => (request, done) =>
           getAt(request, (error, entry) => {
-            const isPresent = entry !== null && state.get(request.key)?.modRevision === entry.modRevision;
+            const isPresent = entry && state.get(request.key)?.modRevision === entry.modRevision;
             done(error, request.revision > installed || isPresent ? entry : null);
           }),
       );

@@ -4,8 +4,8 @@ export { IdempotencyTable } from './apply/idempotency.js';
 export { JournalTable, numberIn } from './apply/journals.js';
 export { LeaseTable } from './apply/leases.js';
 export { RightsTable } from './apply/rights.js';
-export { type DirectoryDisk } from './directory/directory-disk.js';
-export { type DirectoryRequest, type OpenedDirectory } from './directory/directory.js';
+export type { DirectoryDisk } from './directory/directory-disk.js';
+export type { DirectoryRequest, OpenedDirectory } from './directory/directory.js';
 export {
   FileDisk,
   levelOptions,
@@ -27,9 +27,9 @@ export {
   type MemoryProcessPorts,
   openMemoryDirectory,
 } from './directory/memory-disk.js';
-export { type Repair } from './directory/repairs.js';
+export type { Repair } from './directory/repairs.js';
 export { decodeRevisions } from './history/history-records.js';
-export { type KeysHash, type KeysHashQuery } from './history/keys-hash.js';
+export type { KeysHash, KeysHashQuery } from './history/keys-hash.js';
 export { formatLogOps, freshLog, type LoadedLog, loadLog } from './log/log-loader.js';
 export {
   CONFIGURATIONS_KEY,
@@ -94,13 +94,11 @@ export {
 } from './state/state-records.js';
 export { completed } from './state/values-apart.js';
 export { type WitnessLog, WitnessState } from './state/witness-state.js';
-export { type Stamp } from './time/reckoning.js';
+export type { Stamp } from './time/reckoning.js';
 export { searchByTime, timeText, uncertainText } from './time/time-search.js';
 export { type OnWait, type Patience, readInProcess } from './verify/reader-process.js';
 export { tryDisk } from './verify/try-disk.js';
 export { type Check, Verification } from './verify/verification.js';
 export { checkTablesInChild, untilItAnswers, verifyInChild } from './verify/verify-child.js';
-
 export { PLAIN_SCAN } from './state/key-range.js';
-
-export { compacted } from './history/refusal.js';
+export { compacted } from './apply/model.js';

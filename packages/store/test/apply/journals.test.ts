@@ -3,14 +3,20 @@ import {
   encodeCommand,
   encodeResponse,
   type JournalPage,
-  JOURNALS_MAX,
   journalPrefix,
+  JOURNALS_MAX,
   type TxnOperation,
 } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
-import t, { type Test } from 'tap';
-import { givenBy, type Mark, MARKS_MAX, marked } from '../../src/running/apply/journal-ages.js';
-import { JournalTable, NewNumbers, RESTORE_STEP } from '../../src/running/apply/journals.js';
+import {
+  givenBy,
+  JournalTable,
+  type Mark,
+  marked,
+  MARKS_MAX,
+  NewNumbers,
+  RESTORE_STEP,
+} from '../../src/running/apply/journals.js';
 import {
   BackupWriter,
   createMemoryState,
@@ -35,6 +41,7 @@ import {
   scratch,
   text,
 } from '../helpers.js';
+import t, { type Test } from 'tap';
 
 const A = journalPrefix('a');
 const B = journalPrefix('b');

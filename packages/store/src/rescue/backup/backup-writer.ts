@@ -2,12 +2,12 @@
  * Makes the bytes of a backup while a snapshot is read: header, records, trailer. They come in parts, so that
  * nobody has to hold the whole backup in memory. The caller sends or stores the parts.
  */
+import { createHash } from 'node:crypto';
 import type { ClusterId, ReplicaId } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
-import { createHash } from 'node:crypto';
-import { asStoreError } from '../../errors.js';
+import { decodeChunk, encodeItem, type StateSnapshot } from '../../running/index.js';
+import { run, type Steps, wait } from '../../steps.js';
 import { withoutHistory } from '../seed/seed-state.js';
-import { decodeChunk, encodeItem, type SnapshotItem, type StateSnapshot } from '../../running/index.js';
 import { BACKUP_MAGIC, encodeBackupHeader, encodeBlock, encodeTrailer } from './backup-format.js';
 
 export interface BackupOrigin {
@@ -44,26 +44,27 @@ export class BackupWriter {
 
   /** The next part, made from about `bytesMax` of the state; null after the last one. Errors: StoreError. */
   next(bytesMax: number, done: Done<Buffer | null>): void {
-    if (!this.begun) {
-      this.begun = true;
-      return this.snapshot.defer(() => done(null, this.hashed(this.opening())));
-    }
-    if (this.ended) return this.snapshot.defer(() => done(null, null));
-    this.snapshot.next(bytesMax, (error, chunk) => {
-      if (error !== null) return done(error, null);
-      try {
-        const part = chunk === null ? this.ending() : this.hashed(this.block(chunk));
-        // Only the head or the end of the stream, which the header and the trailer replace.
-        if (part.length === 0) this.next(bytesMax, done);
-        else done(null, part);
-      } catch (thrown) {
-        done(asStoreError(thrown), null);
-      }
-    });
+    run(this.snapshot.store, this.part(bytesMax), done);
   }
 
   close(): void {
     this.snapshot.close();
+  }
+
+  private *part(bytesMax: number): Steps<Buffer | null> {
+    if (!this.begun) {
+      this.begun = true;
+      return this.hashed(this.opening());
+    }
+    while (!this.ended) {
+      const chunk = yield* wait<Uint8Array | null>((done) => this.snapshot.next(bytesMax, done));
+      if (chunk === null) return this.ending();
+      // The header and the trailer replace the head and the end of the stream.
+      const kept = decodeChunk(chunk).filter(({ type }) => type === 'record');
+      this.records += kept.length;
+      if (kept.length > 0) return this.hashed(encodeBlock('records', Buffer.concat(kept.map(encodeItem))));
+    }
+    return null;
   }
 
   private opening(): Buffer {
@@ -71,13 +72,6 @@ export class BackupWriter {
     const { compactRevision, leader } = head;
     const header = { ...this.origin, compactRevision, leader, head: withoutHistory(head) };
     return Buffer.concat([BACKUP_MAGIC, encodeBlock('header', encodeBackupHeader(header, this.forArchive))]);
-  }
-
-  private block(chunk: Uint8Array): Buffer {
-    const kept = decodeChunk(chunk).filter(isKept);
-    if (kept.length === 0) return Buffer.alloc(0);
-    this.records += kept.length;
-    return encodeBlock('records', Buffer.concat(kept.map((item) => encodeItem(item))));
   }
 
   private ending(): Buffer {
@@ -91,9 +85,4 @@ export class BackupWriter {
     this.hash.update(part);
     return part;
   }
-}
-
-/** False for the head and the end of the stream, which the header and the trailer replace. */
-function isKept(item: SnapshotItem): boolean {
-  return item.type === 'record';
 }

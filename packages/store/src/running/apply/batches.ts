@@ -35,7 +35,7 @@ export type Decoded =
   | { readonly type: 'error'; readonly result: Failure };
 
 export type PlainCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
-type Failure = Extract<CommandResult, { type: 'error' }>;
+export type Failure = Extract<CommandResult, { type: 'error' }>;
 
 export interface DecodedBatch {
   readonly ballot: LeaderBallot;
@@ -82,31 +82,22 @@ export function decodeSlot(bytes: Uint8Array): DecodedBatch {
   }
 }
 
-/** The ranges that a command may delete or compare; in a transaction, those of both branches. */
-export function rangesOf(decoded: Decoded): readonly RangeRead[] {
-  return groupsOf(decoded).flat();
-}
-
-export function rangesIn(command: PlainCommand): readonly RangeRead[] {
-  return groupsIn(command).flat();
-}
-
 /**
  * The ranges of a command in groups: the compares of a transaction, and the deletions of each branch. Apply looks
  * at those of a group in order, until one is refused.
  */
-export function groupsOf(decoded: Decoded): readonly RangeGroup[] {
-  if (decoded.type === 'error') return [];
-  if (decoded.type === 'keyed') return groupsOf(decoded.inner);
-  return groupsIn(decoded.command);
-}
-
-function groupsIn(command: PlainCommand): readonly RangeGroup[] {
-  if (command.type === 'delete-range') return [[command]];
-  if (command.type !== 'txn') return [];
+export function groupsOf(command: PlainCommand | undefined): readonly RangeGroup[] {
+  if (command?.type === 'delete-range') return [[command]];
+  if (command?.type !== 'txn') return [];
   const { ranges = [], success, failure } = command;
   const deletions = [success, failure].map((branch) => branch.filter(({ type }) => type === 'delete-range'));
   return [ranges, ...(deletions as RangeDelete[][])].filter(({ length }) => length > 0);
+}
+
+/** The command without its Idempotency-Key; undefined: it could not be decoded. */
+export function plainOf(decoded: Decoded): PlainCommand | undefined {
+  if (decoded.type === 'keyed') return plainOf(decoded.inner);
+  return decoded.type === 'plain' ? decoded.command : undefined;
 }
 
 export function isCompare(range: RangeRead): range is RangeCompare {
@@ -124,16 +115,18 @@ function levelOf(decoded: Decoded | undefined): number {
   return decoded?.type === 'plain' ? decoded.level : 0;
 }
 
-/** True if the command may read a range. Cheap, because it is called for every command. */
-export function mayHoldRanges(command: Uint8Array): boolean {
+/** True if the command reads a range. Cheap for most, because it is called for every command. */
+export function readsRanges(command: Uint8Array): boolean {
   try {
-    return MAY_HOLD_RANGES.has(peekCommand(command).type);
+    return MAY_HOLD_RANGES.has(peekCommand(command).type) && groupsOf(plainOf(decode(command))).length > 0;
   } catch {
     return false;
   }
 }
 
 const MAY_HOLD_RANGES: ReadonlySet<Command['type']> = new Set(['delete-range', 'txn', 'keyed', 'noted']);
+
+export const DONE: CommandResult = { type: 'done' };
 
 export function errorResult(code: KvdError['code'], message: string): Failure {
   return { type: 'error', code, message };

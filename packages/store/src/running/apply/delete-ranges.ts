@@ -4,23 +4,32 @@
  * including those of earlier commands of the same batch.
  */
 import {
-  type CommandResult,
   FEW_TXN_RANGES_MAX,
   type LeaseId,
   MANY_RANGES_LEVEL,
   RANGE_COMPARE_KEYS_MAX,
   TXN_COMPARED_KEYS_MAX,
 } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
-import { compareText, keyText } from '../../bytes/bytes.js';
+import { compareText, keyBytes, keyText } from '../../bytes/bytes.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
-import { asStoreError } from '../../errors.js';
-import { diskRange, type TextRange } from '../state/key-range.js';
+import { getMany, nextPairs, type Steps } from '../../steps.js';
+import { diskRange, textRangeOf } from '../state/key-range.js';
+import { checkRecord } from '../state/kv-record.js';
 import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
 import { checkedPair } from '../state/state-loader.js';
+import { generationPrefix, kvKey } from '../state/state-records.js';
 import type { Layer } from '../state/write-back.js';
-import { type DecodedBatch, errorResult, isCompare, type RangeGroup, type RangeRead } from './batches.js';
-import type { LeaseTable } from './leases.js';
+import {
+  type DecodedBatch,
+  errorResult,
+  type Failure,
+  isCompare,
+  type PlainCommand,
+  plainOf,
+  type RangeGroup,
+  type RangeRead,
+} from './batches.js';
+import type { LeaseState, LeaseTable } from './leases.js';
 import { Victims } from './victims.js';
 
 /** The most that one range deletion may delete. A larger one is refused and deletes nothing. */
@@ -37,6 +46,7 @@ const FEW_RANGES_PER_SLOT = 16;
 const SLOT_DELETED_KEYS_MAX = FEW_RANGES_PER_SLOT * DELETE_RANGE_KEYS_MAX;
 /** Records read in one turn: some milliseconds of work. */
 const LOAD_PAGE = 1024;
+const LEASED_PAGE = 512;
 
 /**
  * The most ranges that one slot reads. Commands with further ones are refused as overloaded. `level` is that of
@@ -46,7 +56,11 @@ export function rangesPerSlotMax(level: number): number {
   return level >= MANY_RANGES_LEVEL ? 1024 : FEW_RANGES_PER_SLOT;
 }
 
-type Failure = Extract<CommandResult, { type: 'error' }>;
+/** Where a state lies. */
+export interface Disk {
+  readonly store: OrderedStore;
+  readonly generation: number;
+}
 
 /** A range as the disk held it, with the layers in memory that were newer. */
 export interface LoadedRange {
@@ -60,7 +74,7 @@ export interface PreparedRanges {
   readonly disk: ReadonlyMap<RangeRead, LoadedRange>;
   /** Ranges beyond the limit of a batch. Their commands are refused. */
   readonly refused: ReadonlySet<RangeRead>;
-  /** For leases with many keys that may end: what the disk has of these keys (leased-keys.ts). */
+  /** For leases with many keys that may end: what the disk has of these keys. */
   readonly leases: ReadonlyMap<LeaseId, LoadedRange>;
 }
 
@@ -69,10 +83,6 @@ export const NO_RANGES: PreparedRanges = { disk: new Map(), refused: new Set(), 
 /** How many keys the range may have. */
 export function keysMaxOf(range: RangeRead): number {
   return isCompare(range) ? RANGE_COMPARE_KEYS_MAX : DELETE_RANGE_KEYS_MAX;
-}
-
-export function textRange(range: RangeRead): TextRange {
-  return { from: keyText(range.from), to: keyText(range.to) };
 }
 
 /**
@@ -106,35 +116,24 @@ export class GroupTally {
  * The layers and the batch's other commands may take away some keys (`changes`), so it reads that many more.
  * Every replica then refuses the same ranges.
  */
-export function loadRanges(
-  store: OrderedStore,
-  generation: number,
+export function* loadRanges(
+  model: Disk,
   layers: readonly Layer[],
   groups: readonly RangeGroup[],
   changes: number,
-  done: Done<ReadonlyMap<RangeRead, LoadedRange>>,
-): void {
+): Steps<ReadonlyMap<RangeRead, LoadedRange>> {
   const disk = new Map<RangeRead, LoadedRange>();
-  const next = (group: number, index: number, tally: GroupTally): void => {
-    const ranges = groups[group];
-    if (ranges === undefined) return done(null, disk);
-    const command = ranges[index];
-    if (command === undefined || tally.isTooMuch) return next(group + 1, 0, new GroupTally(changes));
-    const range = textRange(command);
-    const hidden = sizeOfOverlay(overlayIn(range, layers), range);
-    loadVictims(store, generation, range, hidden + keysMaxOf(command) + changes, (error, victims) => {
-      if (error !== null) return done(error, disk);
-      disk.set(command, { victims, layers });
-      tally.add(command, victims, hidden);
-      next(group, index + 1, tally);
-    });
-  };
-  next(0, 0, new GroupTally(changes));
+  for (const group of groups) {
+    const tally = new GroupTally(changes);
+    for (const read of group)
+      if (!tally.isTooMuch) disk.set(read, yield* loadRange(model, layers, read, changes, tally));
+  }
+  return disk;
 }
 
 /** The present keys of the range, or an error if there are too many. `layers`: newest first. */
 export function liveIn(read: RangeRead, layers: readonly Layer[], disk: Victims): Victims | Failure {
-  const range = textRange(read);
+  const range = textRangeOf(read);
   const { changed, deleted } = overlayIn(range, layers);
   const live = disk.without(deleted).with([...changed].sort(([a], [b]) => compareText(a, b)));
   if (isCompare(read)) {
@@ -185,52 +184,90 @@ export class CommandTally {
   }
 }
 
-/** What the disk holds in a range, up to about `victimsMax` keys. */
-export function loadVictims(
-  store: OrderedStore,
-  generation: number,
-  range: TextRange,
-  victimsMax: number,
-  done: Done<Victims>,
-): void {
+/** Reads what the disk holds in a range: about as many keys as it may have, and `margin` more. */
+export function* loadRange(
+  { store, generation }: Disk,
+  layers: readonly Layer[],
+  read: RangeRead,
+  margin: number,
+  tally: GroupTally,
+): Steps<LoadedRange & { readonly isCut: boolean }> {
+  const range = textRangeOf(read);
+  const hidden = sizeOfOverlay(overlayIn(range, layers), range);
+  const victimsMax = hidden + keysMaxOf(read) + margin;
   const victims = new Victims();
   let keptBytes = 0;
   const reader = store.range(diskRange(generation, range));
-  const end = (error: Error | null): void => {
-    reader.close();
-    done(error, victims);
-  };
-  const step = (): void => {
-    reader.next(LOAD_PAGE, (error, pairs) => {
-      if (error !== null) return end(error);
-      try {
-        for (const pair of pairs) {
-          const { key, record } = checkedPair(pair);
-          keptBytes += record.length;
-          victims.add(keyText(key), record, keptBytes <= DELETE_RANGE_BYTES_MAX);
-        }
-      } catch (thrown) {
-        return end(asStoreError(thrown));
+  try {
+    while (victims.length < victimsMax) {
+      const pairs = yield* nextPairs(reader, LOAD_PAGE);
+      if (pairs.length === 0) break;
+      for (const pair of pairs) {
+        const { key, record } = checkedPair(pair);
+        keptBytes += record.length;
+        victims.add(keyText(key), record, keptBytes <= DELETE_RANGE_BYTES_MAX);
       }
-      if (pairs.length === 0 || victims.length >= victimsMax) return end(null);
-      step();
-    });
-  };
-  step();
+    }
+  } finally {
+    reader.close();
+  }
+  tally.add(read, victims, hidden);
+  return { victims, layers, isCut: victims.length >= victimsMax };
 }
 
 /** The most keys that a batch with this many range deletions (`ranges`) can add or remove. */
 export function changesMax({ commands }: DecodedBatch, ranges: number, leases: LeaseTable): number {
-  const keysOf = (lease: LeaseId): number => leases.get(lease)?.keys.size ?? 0;
   let changes = commands.length + Math.min(ranges * DELETE_RANGE_KEYS_MAX, SLOT_DELETED_KEYS_MAX);
-  for (const decoded of commands) {
-    const inner = decoded.type === 'keyed' ? decoded.inner : decoded;
-    if (inner.type !== 'plain') continue;
-    if (inner.command.type === 'txn')
-      changes += Math.max(inner.command.success.length, inner.command.failure.length);
-    if (inner.command.type === 'lease-revoke') changes += keysOf(inner.command.lease);
-    if (inner.command.type === 'expire-leases')
-      for (const lease of inner.command.leases) changes += keysOf(lease);
+  for (const command of commands.map(plainOf)) {
+    if (command?.type === 'txn') changes += Math.max(command.success.length, command.failure.length);
+    for (const lease of leasesEndedBy(command)) changes += leases.get(lease)?.keys.size ?? 0;
   }
   return changes;
+}
+
+const NO_LEASES: readonly LeaseId[] = [];
+
+function leasesEndedBy(command: PlainCommand | undefined): readonly LeaseId[] {
+  if (command?.type === 'lease-revoke') return [command.lease];
+  return command?.type === 'expire-leases' ? command.leases : NO_LEASES;
+}
+
+/** The leases with at least `keysMin` keys that a batch may end. The keys of others are looked up one by one. */
+export function largeLeasesOf({ commands }: DecodedBatch, leases: LeaseTable, keysMin: number): LeaseState[] {
+  const ids = new Set<LeaseId>();
+  for (const decoded of commands) for (const id of leasesEndedBy(plainOf(decoded))) ids.add(id);
+  return [...ids].flatMap((id) => leases.get(id) ?? []).filter(({ keys }) => keys.size >= keysMin);
+}
+
+/** When a lease ends, apply needs the records of all its keys. Reads those that are in no layer. */
+export function* loadLeased(
+  { store, generation }: Disk,
+  layers: readonly Layer[],
+  leases: readonly LeaseState[],
+): Steps<PreparedRanges['leases']> {
+  const prefix = generationPrefix(generation);
+  const isOnDisk = (key: string): boolean => layers.every((layer) => layer.get(key) === undefined);
+  const loaded = new Map<LeaseId, LoadedRange>();
+  const reader = store.range();
+  try {
+    for (const lease of leases) {
+      const keys = [...lease.keys].filter(isOnDisk).sort();
+      const victims = new Victims();
+      for (let from = 0; from < keys.length; from += LEASED_PAGE) {
+        const some = keys.slice(from, from + LEASED_PAGE);
+        const records = yield* getMany(
+          reader,
+          some.map((key) => kvKey(prefix, key)),
+        );
+        for (const [i, key] of some.entries()) {
+          const record = records[i];
+          if (record !== undefined) victims.add(key, checkRecord(keyBytes(key), record));
+        }
+      }
+      loaded.set(lease.id, { victims, layers });
+    }
+    return loaded;
+  } finally {
+    reader.close();
+  }
 }

@@ -7,13 +7,14 @@
  * that were written since. If something is missing, because another leader proposed the command or much has
  * changed, it is read before apply.
  */
-import type { OrderedStore } from '../../database/ordered-store.js';
+import type { Done } from '@kvd/replica';
 import { SerialQueue } from '../../database/serial-queue.js';
-import type { TextRange } from '../state/key-range.js';
+import { runInTurn, type Steps } from '../../steps.js';
+import { type TextRange, textRangeOf } from '../state/key-range.js';
 import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
 import type { Layer } from '../state/write-back.js';
 import { isCompare, type RangeGroup, type RangeRead } from './batches.js';
-import { GroupTally, keysMaxOf, type LoadedRange, loadVictims, textRange } from './delete-ranges.js';
+import { GroupTally, keysMaxOf, type LoadedRange, loadRange } from './delete-ranges.js';
 import type { StateModel } from './model.js';
 
 /** Keys kept for all commands on their way through the log. A single range may have more. */
@@ -39,51 +40,35 @@ export class Foresight {
   private layers: Layer[] | null = null;
   private epoch = 0;
 
-  /** Reads the ranges of a command. Calls `done` with null if they cannot be read now. */
-  read(
-    store: OrderedStore,
-    { generation, space }: StateModel,
-    groups: readonly RangeGroup[],
-    done: (loaded: Loaded | null) => void,
-  ): void {
-    const { epoch } = this;
-    // One at a time, because the leader serves other requests too.
-    this.queue.run((release) => {
-      const loaded = new Map<RangeRead, LoadedRange>();
-      const end = (result: Loaded | null): void => {
-        release();
-        done(result);
-      };
-      const isAlone = groups.length === 1 && groups[0]?.length === 1;
+  /** Reads the ranges of a command; null: the state was replaced. One at a time, because the leader serves others too. */
+  read(model: StateModel, groups: readonly RangeGroup[], done: Done<Loaded | null>): void {
+    runInTurn(this.queue, model.store, this.load(model, groups, this.epoch), done);
+  }
+
+  private *load(model: StateModel, groups: readonly RangeGroup[], epoch: number): Steps<Loaded | null> {
+    const loaded = new Map<RangeRead, LoadedRange>();
+    const isAlone = groups.length === 1 && groups[0]?.length === 1;
+    for (const group of groups) {
       // A command with a compare of too many keys is refused, so it is not proposed. So is a deletion of too
       // many keys, unless its branch is not taken.
-      const marginOf = (command: RangeRead): number => (isAlone || isCompare(command) ? 1 : MARGIN);
-      const tallyOf = (group: RangeGroup | undefined): GroupTally =>
-        new GroupTally(group?.[0] === undefined ? 0 : marginOf(group[0]) - 1);
-      const next = (group: number, index: number, tally: GroupTally): void => {
-        const ranges = groups[group];
-        if (ranges === undefined) return end(loaded);
-        const command = ranges[index];
-        if (command === undefined || tally.isTooMuch) return next(group + 1, 0, tallyOf(groups[group + 1]));
-        const range = textRange(command);
-        const layers = space.writeBack.layers();
+      const margin = isAlone || group.some(isCompare) ? 1 : MARGIN;
+      const tally = new GroupTally(margin - 1);
+      for (const read of group) {
+        if (epoch !== this.epoch || tally.isTooMuch) break;
+        const layers = model.space.writeBack.layers();
         this.layers = layers;
-        const margin = marginOf(command);
-        const hidden = sizeOfOverlay(overlayIn(range, layers), range);
-        const victimsMax = hidden + keysMaxOf(command) + margin;
-        loadVictims(store, generation, range, victimsMax, (error, victims) => {
+        let found;
+        try {
+          found = yield* loadRange(model, layers, read, margin, tally);
+        } finally {
           this.layers = null;
-          if (error !== null || epoch !== this.epoch) return end(null);
-          const foreseen = { range, victims, isCut: victims.length >= victimsMax, layers };
-          loaded.set(command, foreseen);
-          if (margin > 1 || !foreseen.isCut) this.keep(foreseen);
-          tally.add(command, victims, hidden);
-          next(group, index + 1, tally);
-        });
-      };
-      if (epoch === this.epoch) next(0, 0, tallyOf(groups[0]));
-      else store.defer(() => end(null));
-    });
+        }
+        loaded.set(read, found);
+        if (epoch === this.epoch && (margin > 1 || !found.isCut))
+          this.keep({ ...found, range: textRangeOf(read), layers });
+      }
+    }
+    return epoch === this.epoch ? loaded : null;
   }
 
   /**
@@ -102,7 +87,7 @@ export class Foresight {
     }
     for (const command of ranges) {
       const found = byRange
-        .get(nameOf(textRange(command)))
+        .get(nameOf(textRangeOf(command)))
         ?.findLast((foreseen) => isEnough(foreseen, keysMaxOf(command) + changes));
       if (found !== undefined) taken.set(command, found);
     }

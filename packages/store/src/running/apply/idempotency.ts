@@ -3,6 +3,7 @@
  * after the request. The table is part of the state and lies in memory. Errors are not kept: they changed
  * nothing, so the key stays free for another try.
  */
+import { createHash } from 'node:crypto';
 import {
   bin,
   type ClusterMs,
@@ -20,15 +21,13 @@ import {
   uint,
   withReserve,
 } from '@kvd/protocol';
-import { createHash } from 'node:crypto';
-import { keyBytes, keyText } from '../../bytes/bytes.js';
-import { Hash64, recordHash } from '../../bytes/content-hash.js';
-import { decodeBody, seal, unseal } from '../../bytes/sealed.js';
-import type { StoreOp } from '../../database/ordered-store.js';
+import { compareText, keyBytes, keyText } from '../../bytes/bytes.js';
+import { recordHash } from '../../bytes/content-hash.js';
+import { decodeBody, unseal } from '../../bytes/sealed.js';
 import { damaged } from '../../errors.js';
 import { KIND_IDEMPOTENCY } from '../state/state-records.js';
 import { largeBytesOf } from './sessions.js';
-import { mayTake, type Taker } from './taker.js';
+import { logicalKey, mayTake, sortMap, Table, type Taker } from './table.js';
 
 const DIGEST_BYTES = 16;
 /** The largest result that is kept: one of a transaction, with its overhead. */
@@ -51,22 +50,16 @@ const KEPT = record<{ createdMs: ClusterMs; digest: Uint8Array; result: Uint8Arr
   result: bin('result', KEPT_RESULT_BYTES_MAX),
 });
 
-export class IdempotencyTable {
-  /** The table's part of the content hash. */
-  readonly hash = new Hash64();
+export class IdempotencyTable extends Table {
   /** By key as text, in the order of creation. They expire in the same order. */
   private readonly kept = new Map<string, Kept>();
-  private readonly dirty = new Set<string>();
+
   private largeBytes = 0;
   private readonly keysOf = new Holdings();
   private readonly largeBytesOf = new Holdings();
 
   get size(): number {
     return this.kept.size;
-  }
-
-  get dirtySize(): number {
-    return this.dirty.size;
   }
 
   /** Is there no room even for those who hold little? */
@@ -119,8 +112,7 @@ export class IdempotencyTable {
     if (before !== undefined) this.remove(text, before);
     this.kept.set(text, kept);
     this.count(text, kept, 1);
-    this.dirty.add(text);
-    this.hash.add(hashOf(text, kept));
+    this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeKept(kept));
   }
 
   expire(now: ClusterMs): void {
@@ -133,8 +125,7 @@ export class IdempotencyTable {
   private remove(key: string, kept: Kept): void {
     this.kept.delete(key);
     this.count(key, kept, -1);
-    this.dirty.add(key);
-    this.hash.subtract(hashOf(key, kept));
+    this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeKept(kept), null);
   }
 
   private count(key: string, { largeBytes }: Kept, keys: 1 | -1): void {
@@ -142,18 +133,6 @@ export class IdempotencyTable {
     this.keysOf.add(owner, keys);
     this.largeBytes += keys * largeBytes;
     if (largeBytes > 0) this.largeBytesOf.add(owner, keys * largeBytes);
-  }
-
-  /** The changes since the last call, as operations on logical keys, sealed with `flush`. */
-  takeChanges(flush: number): StoreOp[] {
-    const ops: StoreOp[] = [];
-    for (const text of this.dirty) {
-      const key = logicalKey(text);
-      const kept = this.kept.get(text);
-      ops.push({ key, value: kept === undefined ? null : seal(key, flush, encodeKept(kept)) });
-    }
-    this.dirty.clear();
-    return ops;
   }
 
   /** Loads one record. @throws StoreError damaged */
@@ -164,14 +143,12 @@ export class IdempotencyTable {
     const text = keyText(logical.subarray(1));
     this.kept.set(text, kept);
     this.count(text, kept, 1);
-    this.hash.add(hashOf(text, kept));
+    this.hash.add(recordHash(logical, encodeKept(kept)));
   }
 
   /** To be called after the last record was loaded. Sorts the results by expiry. */
   loaded(): void {
-    const all = [...this.kept].sort(([a, x], [b, y]) => x.createdMs - y.createdMs || (a < b ? -1 : 1));
-    this.kept.clear();
-    for (const [key, kept] of all) this.kept.set(key, kept);
+    sortMap(this.kept, ([a, x], [b, y]) => x.createdMs - y.createdMs || compareText(a, b));
   }
 }
 
@@ -179,14 +156,6 @@ export class IdempotencyTable {
 function ownerIn(text: string): string {
   const end = text.indexOf('\0');
   return end > 0 && end <= OWNER_BYTES_MAX ? Buffer.from(text.slice(0, end), 'latin1').toString('utf8') : '';
-}
-
-function logicalKey(text: string): Buffer {
-  return Buffer.concat([Buffer.of(KIND_IDEMPOTENCY), keyBytes(text)]);
-}
-
-function hashOf(text: string, kept: Kept): Hash64 {
-  return recordHash(logicalKey(text), encodeKept(kept));
 }
 
 function encodeKept({ createdMs, digest, result }: Kept): Uint8Array {

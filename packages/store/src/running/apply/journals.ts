@@ -8,38 +8,47 @@
  * may have begun one since: then the slot tells where to begin, for the slots of a new cluster are as far above
  * (SLOT_STEP).
  */
+import { crc32 } from 'node:zlib';
 import type { ClusterId, Slot } from '@kvd/paxos';
 import {
   type ClusterMs,
   encodeAs,
   Holdings,
+  JOURNAL_PAGE_MAX,
+  journalPrefix,
   type JournalRetention,
   JOURNALS_MAX,
+  JOURNALS_PREFIX,
+  type JournalsPage,
+  type JournalsRequest,
   LEVEL,
   list,
   numberInKey,
   OWNER_BYTES_MAX,
   record,
+  type Revision,
   str,
   uint,
 } from '@kvd/protocol';
 import type { Surplus } from '@kvd/replica';
-import { crc32 } from 'node:zlib';
 import { keyBytes } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
 import { grownRecord } from '../../bytes/grown-record.js';
 import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { KIND_JOURNAL } from '../state/state-records.js';
-import { errorResult } from './batches.js';
-import { givenBy, type Mark, MARKS_MAX, marked } from './journal-ages.js';
-import { mayTake, type Taker } from './taker.js';
+import { errorResult, type Failure } from './batches.js';
+import { logicalKey, mayTake, type Taker } from './table.js';
 
 /** How far the numbers of a restored cluster are above the old ones, as its slots and revisions are. */
 export const RESTORE_STEP = 1_000_000_000;
 /** The numbers of a cluster that has no journal yet begin at a multiple of this, so they do not move with each slot. */
 const FLOOR_GRAIN = RESTORE_STEP / 1000;
 const CLUSTER_ID_BYTES = 32;
+/** The age of an entry is known to this share of the time that entries are kept. */
+const GRAINS = 16;
+/** One mark for each grain that the time touches, at most GRAINS + 1, and one that is older than it. */
+export const MARKS_MAX = GRAINS + 2;
 const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
 
 interface Stored {
@@ -97,7 +106,6 @@ const NO_NUMBER = errorResult(
   'KVD_BAD_REQUEST',
   'somebody has put the keys of the next entries: delete those that are none',
 );
-type Failure = typeof NO_NUMBER;
 
 export class JournalTable {
   /** The table's part of the content hash. */
@@ -215,7 +223,7 @@ export class JournalTable {
   /** The changes since the last call, as operations on logical keys, sealed with `flush`. */
   takeChanges(flush: number): StoreOp[] {
     const ops = [...this.dirty].map((prefix) => {
-      const key = logicalKey(prefix);
+      const key = logicalKey(KIND_JOURNAL, Buffer.from(prefix));
       const journal = this.journals.get(prefix);
       return {
         key,
@@ -342,10 +350,6 @@ function asJournal(prefix: string, stored: Stored): Journal {
   return { ...stored, prefix, nameHash: crc32(`${prefix}\0${stored.owner}`) };
 }
 
-function logicalKey(prefix: string): Buffer {
-  return Buffer.concat([Buffer.of(KIND_JOURNAL), Buffer.from(prefix, 'utf8')]);
-}
-
 // Reused, because hashOf runs twice for every append.
 const scratch = new Hash64();
 
@@ -371,4 +375,46 @@ function hashOfHome({ cluster, floor }: Home): Hash64 {
   scratch.mix(crc32(cluster));
   scratch.mix(floor);
   return scratch;
+}
+
+// Remembers when the numbers of a journal were given, in few marks, to tell which entries are older than a time.
+
+/** Says that all numbers up to `last` had been given at this time. */
+export interface Mark {
+  readonly last: number;
+  readonly clusterMs: ClusterMs;
+}
+
+/**
+ * Returns the marks, ascending, with the new one added. Returns none if `keepMs` is 0, because then nobody
+ * asks for ages.
+ */
+export function marked(marks: readonly Mark[], next: Mark, keepMs: number): readonly Mark[] {
+  if (keepMs === 0) return [];
+  const grainMs = Math.ceil(keepMs / GRAINS);
+  const grainOf = ({ clusterMs }: Mark): number => Math.floor(clusterMs / grainMs);
+  const earlier = marks.filter((mark) => grainOf(mark) < grainOf(next));
+  // The last one of those that are too old covers the others.
+  const old = earlier.findLastIndex(({ clusterMs }) => clusterMs + keepMs <= next.clusterMs);
+  return [...earlier.slice(Math.max(0, old)), next];
+}
+
+/** The last number that was certainly given by this time; 0: none. */
+export function givenBy(marks: readonly Mark[], clusterMs: ClusterMs): number {
+  return marks.findLast((mark) => mark.clusterMs <= clusterMs)?.last ?? 0;
+}
+
+/** Lists journals. */
+export function journalsPage(
+  table: JournalTable,
+  { after }: Pick<JournalsRequest, 'after'>,
+  revision: Revision,
+): JournalsPage {
+  const behind = after === '' ? '' : journalPrefix(after);
+  const found = table.prefixes(JOURNALS_PREFIX, behind, JOURNAL_PAGE_MAX + 1);
+  const journals = found.slice(0, JOURNAL_PAGE_MAX).map((prefix) => {
+    const name = prefix.slice(JOURNALS_PREFIX.length, -1);
+    return { name, last: table.lastOf(prefix), ...table.retentionOf(prefix) };
+  });
+  return { type: 'journals', journals, more: found.length > journals.length, revision };
 }

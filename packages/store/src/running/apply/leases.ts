@@ -13,21 +13,21 @@ import {
   type LeaseId,
   LEASES_MAX,
   type LeasesPage,
+  OWNER_BYTES_MAX,
   PAGE_BYTES_MAX,
   type Revision,
   str,
-  OWNER_BYTES_MAX,
   uint,
 } from '@kvd/protocol';
 import { keyBytes, keyText, numberKey, U53_BYTES } from '../../bytes/bytes.js';
 import { Hash64, recordHash } from '../../bytes/content-hash.js';
 import { grownRecord } from '../../bytes/grown-record.js';
 import { type LeaseName, longLeaseId, readLease, writeLease } from '../../bytes/lease-name.js';
-import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
+import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
-import { mayTake, type Taker } from './taker.js';
 import { KIND_LEASE, KIND_LEASED } from '../state/state-records.js';
+import { mayTake, sortMap, Table, type Taker } from './table.js';
 
 export interface LeaseState extends LeaseName {
   readonly ttlMs: number;
@@ -54,17 +54,14 @@ const LEASE = grownRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseSta
   ({ owner }) => owner === '',
 );
 
-export class LeaseTable {
-  /** The table's part of the content hash. */
-  readonly hash = new Hash64();
+export class LeaseTable extends Table {
   /** The leases by number, ascending while `isInOrder`. */
   private readonly leases = new Map<LeaseId, LeaseState>();
   private readonly leasesOf = new Holdings();
   private isInOrder = true;
   /** The highest number in `leases`, or a higher one. */
   private highest: LeaseId = 0;
-  /** Bodies to write by logical key; null: to be deleted. */
-  private dirty = new Map<string, Uint8Array | null>();
+
   /** Leases that ended, by number. The records of their keys are still to be deleted. */
   private ended = new Map<LeaseId, LeaseState>();
   /** No lease is due before this time. */
@@ -74,7 +71,7 @@ export class LeaseTable {
     return this.leases.size;
   }
 
-  get dirtySize(): number {
+  override get dirtySize(): number {
     let size = this.dirty.size;
     for (const { keys } of this.ended.values()) size += keys.size;
     return size;
@@ -117,7 +114,7 @@ export class LeaseTable {
     const ended = this.ended.get(id);
     if (ended === undefined) return;
     this.ended.delete(id);
-    for (const key of ended.keys) this.dirty.set(leasedKey(ended, key).toString('latin1'), null);
+    for (const key of ended.keys) this.dirty.set(keyText(leasedKey(ended, key)), null);
   }
 
   keepAlive(lease: LeaseState, now: ClusterMs): void {
@@ -137,20 +134,24 @@ export class LeaseTable {
 
   attach(id: LeaseId, key: string): void {
     const lease = this.leases.get(id);
-    if (lease === undefined || lease.keys.has(key)) return;
+    if (lease !== undefined && !lease.keys.has(key)) this.dirty.set(keyText(this.addKey(lease, key)), EMPTY);
+  }
+
+  /** Returns the logical key of the record. */
+  private addKey(lease: LeaseState, key: string): Buffer {
     lease.keys.add(key);
     const logical = leasedKey(lease, key);
-    this.dirty.set(logical.toString('latin1'), EMPTY);
     const hash = recordHash(logical, EMPTY);
     this.hash.add(hash);
     lease.keysHash.add(hash);
+    return logical;
   }
 
   detach(id: LeaseId, key: string): void {
     const lease = this.leases.get(id);
     if (!lease?.keys.delete(key)) return;
     const logical = leasedKey(lease, key);
-    this.dirty.set(logical.toString('latin1'), null);
+    this.dirty.set(keyText(logical), null);
     const hash = recordHash(logical, EMPTY);
     this.hash.subtract(hash);
     lease.keysHash.subtract(hash);
@@ -209,15 +210,10 @@ export class LeaseTable {
     return { type: 'leases', leases, more, revision };
   }
 
-  /**
-   * The changes since the last call, as operations on logical keys, sealed with `flush`. They are made one by
-   * one while they are written.
-   */
-  takeChanges(flush: number): Iterable<StoreOp> {
-    const { dirty, ended } = this;
-    this.dirty = new Map();
+  override takeChanges(flush: number): Iterable<StoreOp> {
+    const { ended } = this;
     this.ended = new Map();
-    return changesOf(dirty, [...ended.values()], flush);
+    return withDeletions(super.takeChanges(flush), ended.values());
   }
 
   /** Loads a lease. Its keys may have come before. @throws StoreError damaged */
@@ -232,7 +228,7 @@ export class LeaseTable {
     const lease = { ...name, ttlMs, expiresMs, owner, keys, keysHash };
     this.leases.set(id, lease);
     this.leasesOf.add(owner, 1);
-    this.addHash(lease);
+    this.hash.add(recordHash(logical, encodeAs(LEASE, lease)));
   }
 
   /** Loads a key of a lease. @throws StoreError damaged */
@@ -241,10 +237,7 @@ export class LeaseTable {
     const name = nameIn(logical);
     const lease = this.leases.get(name.id) ?? { ...name, ttlMs: 0, expiresMs: 0, owner: '', ...noKeys() };
     this.leases.set(name.id, lease);
-    lease.keys.add(keyText(logical.subarray(1 + U53_BYTES)));
-    const hash = recordHash(logical, EMPTY);
-    this.hash.add(hash);
-    lease.keysHash.add(hash);
+    this.addKey(lease, keyText(logical.subarray(1 + U53_BYTES)));
   }
 
   /** To be called after the last record was loaded. @throws StoreError damaged */
@@ -255,41 +248,27 @@ export class LeaseTable {
   }
 
   private sort(): void {
-    const leases = [...this.leases.values()].sort((a, b) => a.id - b.id);
-    this.leases.clear();
-    for (const lease of leases) this.leases.set(lease.id, lease);
-    this.highest = leases.at(-1)?.id ?? 0;
+    sortMap(this.leases, ([a], [b]) => a - b);
+    this.highest = [...this.leases.keys()].at(-1) ?? 0;
     this.isInOrder = true;
   }
 
   private put(lease: LeaseState): void {
     this.leases.set(lease.id, lease);
-    this.dirty.set(leaseKey(lease).toString('latin1'), encodeAs(LEASE, lease));
-    this.addHash(lease);
+    this.rewrite(leaseKey(lease), null, encodeAs(LEASE, lease));
     this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
   }
 
   private forget(lease: LeaseState): void {
-    this.dirty.set(leaseKey(lease).toString('latin1'), null);
-    this.hash.subtract(hashOf(lease));
-  }
-
-  private addHash(lease: LeaseState): void {
-    this.hash.add(hashOf(lease));
+    this.rewrite(leaseKey(lease), encodeAs(LEASE, lease), null);
   }
 }
 
 const noKeys = (): Pick<LeaseState, 'keys' | 'keysHash'> => ({ keys: new Set(), keysHash: new Hash64() });
 
-function* changesOf(
-  dirty: ReadonlyMap<string, Uint8Array | null>,
-  ended: readonly LeaseState[],
-  flush: number,
-): Generator<StoreOp> {
-  for (const [text, body] of dirty) {
-    const key = keyBytes(text);
-    yield { key, value: body === null ? null : seal(key, flush, body) };
-  }
+/** Adds the deletions of the records that say which keys these leases had. */
+function* withDeletions(ops: Iterable<StoreOp>, ended: Iterable<LeaseState>): Generator<StoreOp> {
+  yield* ops;
   for (const lease of ended) for (const key of lease.keys) yield { key: leasedKey(lease, key), value: null };
 }
 
@@ -309,8 +288,4 @@ function nameKey(prefix: string, lease: LeaseName): Buffer {
 function nameIn(logical: Buffer): LeaseName {
   const leaseId = longLeaseId(logical, 1);
   return { id: readLease(logical, 1), ...(leaseId !== undefined && { leaseId }) };
-}
-
-function hashOf(lease: LeaseState): Hash64 {
-  return recordHash(leaseKey(lease), encodeAs(LEASE, lease));
 }

@@ -17,6 +17,7 @@ import {
   JOBS_LEVEL,
   journalPrefix,
   JOURNALS_LEVEL,
+  KvdError,
   type LeaseId,
   LEVEL,
   nameOfOwner,
@@ -39,39 +40,42 @@ import { keyText } from '../../bytes/bytes.js';
 import type { Hash64 } from '../../bytes/content-hash.js';
 import { leaseName } from '../../bytes/lease-name.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
+import type { Steps } from '../../steps.js';
 import { VersionSpans } from '../history/version-spans.js';
+import { Dealer } from '../queues/dealer.js';
+import type { QueueIndex } from '../queues/queue-index.js';
+import { asText, QUEUES, type QueueTable } from '../queues/queue-table.js';
 import { addConfiguration, levelAt, trimConfigurations } from '../state/configurations.js';
-import type { KvStateOptions } from '../state/kv-state-options.js';
-import type { LoadedState } from '../state/state-loader.js';
 import type { TextRange } from '../state/key-range.js';
-import type { Retention, StateHead } from '../state/state-records.js';
+import type { KvStateOptions } from '../state/kv-state-options.js';
+import type { LoadedState, Tables } from '../state/state-loader.js';
+import { type Retention, type StateHead, stateKey } from '../state/state-records.js';
 import {
   type Decoded,
   type DecodedBatch,
+  DONE,
   errorResult,
+  groupsOf,
   levelNeeded,
   NO_BATCH,
   type PlainCommand,
-  rangesIn,
+  plainOf,
 } from './batches.js';
 import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
 import type { IdempotencyTable } from './idempotency.js';
 import { type JournalTable, NewNumbers, numberIn, TOO_MANY_JOURNALS } from './journals.js';
-import { type Change, KeySpace } from './key-space.js';
 import { Judge } from './judge.js';
+import { type Change, KeySpace } from './key-space.js';
 import type { LeaseTable } from './leases.js';
 import type { RightsTable } from './rights.js';
 import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
-import type { Taker } from './taker.js';
-import { Dealer } from '../queues/dealer.js';
-import type { QueueIndex } from '../queues/queue-index.js';
-import { asText, type QueueTable, QUEUES } from '../queues/queue-table.js';
+import type { Taker } from './table.js';
 import { isFailure, type LiveIn, noLease, runTxn, type TxnCall } from './txn.js';
 import { Victims } from './victims.js';
 
 /** A slot holds fewer commands than this, so slot * this + index is a unique number for a command. */
 const COMMANDS_PER_SLOT = 2 ** 16;
-const DONE: CommandResult = { type: 'done' };
+
 const NO_KEY = new Uint8Array(0);
 /**
  * The result of a command above the level in force. Members of a lower level do nothing with it either. A
@@ -135,8 +139,16 @@ export class StateModel {
   /** That of the slot that is applied. */
   private slotLevel = 0;
 
-  constructor(store: OrderedStore, loaded: LoadedState, options: KvStateOptions) {
-    const { head, sessions, idempotency, leases, rights, journals, queues } = loaded;
+  /** Everything in the state except the keys. */
+  readonly tables: Tables;
+
+  constructor(
+    readonly store: OrderedStore,
+    { head, tables, queues }: LoadedState,
+    options: KvStateOptions,
+  ) {
+    const { sessions, idempotency, leases, rights, journals } = tables;
+    this.tables = tables;
     this.generation = head.generation;
     this.sessions = sessions;
     this.idempotency = idempotency;
@@ -148,7 +160,7 @@ export class StateModel {
     this.queues = queues;
     this.dealer = new Dealer(this.space, journals, queues);
     this.spans = new VersionSpans(options.spanRevisions, options.versions);
-    for (const { hash } of this.tables) this.space.hash.subtract(hash);
+    for (const { hash } of tables.all) this.space.hash.subtract(hash);
     this.appliedThrough = head.appliedThrough;
     this.clusterMs = head.clusterMs;
     this.rights.clusterMs = head.clusterMs;
@@ -166,14 +178,31 @@ export class StateModel {
   }
 
   contentHash(): Hash64 {
-    const sum = this.space.hash.clone();
-    for (const { hash } of this.tables) sum.add(hash);
-    return sum;
+    return this.tables.hashWith(this.space.hash);
   }
 
-  /** Everything in the state except the keys. */
-  private get tables(): readonly { readonly hash: Hash64 }[] {
-    return [this.sessions, this.idempotency, this.leases, this.rights, this.journals];
+  /** The record on disk under a logical key. */
+  readonly onDisk = (logical: Buffer): Buffer | undefined =>
+    this.store.get(stateKey(this.generation, logical));
+
+  /** @throws KvdError KVD_FUTURE_REVISION, KVD_COMPACTED: the range cannot be read as of this revision */
+  checkRevision(revision: Revision, range: TextRange): void {
+    if (revision > this.revision) {
+      const message = `revision ${revision} was asked for, but this replica is at ${this.revision}`;
+      throw new KvdError('KVD_FUTURE_REVISION', message);
+    }
+    const oldest = this.compactRevisionOf(range);
+    if (revision < oldest) throw compacted(revision, oldest);
+  }
+
+  /** Reads as of a revision. If that is compacted meanwhile, this explains all other errors. @throws as checkRevision() */
+  *asOf<T>(revision: Revision, range: TextRange, read: Steps<T>): Steps<T> {
+    this.checkRevision(revision, range);
+    try {
+      return yield* read;
+    } finally {
+      this.checkRevision(revision, range);
+    }
   }
 
   /** Reads of this range below this revision are refused: they could not tell everything. */
@@ -362,10 +391,8 @@ export class StateModel {
 
   /** The error that the command would get now because of its ranges; null if there is none. */
   refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
-    if (decoded.type === 'keyed') return this.refusalOf(decoded.inner, ranges);
-    if (decoded.type === 'error') return null;
-    const { command } = decoded;
-    if (command.type !== 'delete-range' && command.type !== 'txn') return null;
+    const command = plainOf(decoded);
+    if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
     const live = this.live(ranges, { deleted: 0 });
     if (command.type !== 'txn') return tooLarge(live(command));
     const numbers = new NewNumbers(this.journals, NOBODY);
@@ -502,7 +529,7 @@ export class StateModel {
 
   private mutate(command: Mutation, call: Call, session: Session | null): CommandResult {
     // Checked after the stored results, so that a retry always gets its answer.
-    if (rangesIn(command).some((range) => call.ranges.refused.has(range)))
+    if (groupsOf(command).some((group) => group.some((range) => call.ranges.refused.has(range))))
       return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
     switch (command.type) {
       case 'put':
@@ -833,4 +860,9 @@ function expired(session: number): CommandResult {
     'KVD_SESSION_EXPIRED',
     `session ${session} is not open: it expired, was closed, or never existed`,
   );
+}
+
+export function compacted(revision: Revision, oldest: Revision): KvdError {
+  const message = `revision ${revision} is compacted, the oldest that can be read is ${oldest}`;
+  return new KvdError('KVD_COMPACTED', message);
 }

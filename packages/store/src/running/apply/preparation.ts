@@ -5,20 +5,28 @@
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitAsked } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import type { OrderedStore } from '../../database/ordered-store.js';
+import { run, type Steps } from '../../steps.js';
 import type { Layer } from '../state/write-back.js';
 import {
-  type DecodedBatch,
   decode,
+  type DecodedBatch,
   decodeSlot,
   groupsOf,
   isCompare,
   levelNeeded,
   NO_BATCH,
+  plainOf,
 } from './batches.js';
-import { changesMax, loadRanges, NO_RANGES, type PreparedRanges, rangesPerSlotMax } from './delete-ranges.js';
+import {
+  changesMax,
+  largeLeasesOf,
+  loadLeased,
+  loadRanges,
+  NO_RANGES,
+  type PreparedRanges,
+  rangesPerSlotMax,
+} from './delete-ranges.js';
 import { Foresight } from './foresight.js';
-import { largeLeasesOf, loadLeased } from './leased-keys.js';
 import type { StateModel } from './model.js';
 
 interface Prepared {
@@ -33,7 +41,7 @@ export class Preparation {
   private prepared: Prepared | null = null;
 
   /** Returns true if nothing has to be read. Else `done` is called when apply may begin. */
-  prepare(store: OrderedStore, model: StateModel, value: Value, done: Done<void>): boolean {
+  prepare(model: StateModel, value: Value, done: Done<void>): boolean {
     const batch = batchIn(value);
     const prepared: Prepared = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
@@ -41,7 +49,7 @@ export class Preparation {
     // A command above the slot's level does nothing. Members of that level do not even know that it has
     // ranges, so these are left out.
     const understood = batch.commands.filter((_, index) => levelNeeded(batch, index) <= level);
-    const groups = understood.flatMap(groupsOf);
+    const groups = understood.map(plainOf).flatMap(groupsOf);
     const all = groups.flat();
     const ending = largeLeasesOf(batch, model.leases, model.space.togetherKeys);
     if (all.length === 0 && ending.length === 0) return true;
@@ -56,19 +64,12 @@ export class Preparation {
       .map((group) => group.filter((range) => !foreseen.has(range) && !refused.has(range)))
       .filter(({ length }) => length > 0);
     if (missing.length === 0 && ending.length === 0) return true;
-    const { generation, space } = model;
-    const layers = space.writeBack.layers();
-    loadRanges(store, generation, layers, missing, changes, (error, loaded) => {
-      if (error !== null) return done(error, undefined);
-      if (ending.length === 0) {
-        prepared.ranges = { ...NO_RANGES, disk: new Map([...foreseen, ...loaded]), refused };
-        return done(null, undefined);
-      }
-      loadLeased(store, generation, layers, ending, (failure, leases) => {
-        prepared.ranges = { disk: new Map([...foreseen, ...loaded]), refused, leases };
-        done(failure, undefined);
-      });
-    });
+    function* load(): Steps {
+      const layers = model.space.writeBack.layers();
+      const disk = new Map([...foreseen, ...(yield* loadRanges(model, layers, missing, changes))]);
+      prepared.ranges = { disk, refused, leases: yield* loadLeased(model, layers, ending) };
+    }
+    run(model.store, load(), done);
     return false;
   }
 
@@ -83,18 +84,13 @@ export class Preparation {
    * Reads the ranges of a command before it is proposed. `done` gets the error that the command would have
    * now; null: it would have none.
    */
-  foresee(
-    store: OrderedStore,
-    model: StateModel,
-    command: Uint8Array,
-    done: (refusal: CommandResult | null) => void,
-  ): void {
+  foresee(model: StateModel, command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
     const decoded = decode(command);
     const owner = model.rights.ownerOf(splitAsked(command).token);
-    if (model.isAnswered(decoded, owner)) return store.defer(() => done(null));
-    this.foresight.read(store, model, groupsOf(decoded), (disk) => {
+    if (model.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
+    this.foresight.read(model, groupsOf(plainOf(decoded)), (error, disk) => {
       try {
-        done(disk === null ? null : model.refusalOf(decoded, { ...NO_RANGES, disk }));
+        done(error !== null || disk === null ? null : model.refusalOf(decoded, { ...NO_RANGES, disk }));
       } catch {
         // A record is damaged. Apply will meet it too and report it.
         done(null);

@@ -16,40 +16,39 @@ import {
   ETCD_LEVEL,
   hasSecret,
   IDENTITY_LEVEL,
+  isBuiltIn,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
-  type MoreRights,
   moreRights,
+  type MoreRights,
   NO_MORE,
   NO_TOKEN,
   optional,
   OWN_TOKEN,
-  type Password,
   password,
+  type Password,
   record,
   type RightsChange,
   type RightsCommand,
-  isBuiltIn,
   ROLES_LEVEL,
   ROOT_ROLE,
   sentIdOf,
   splitSentId,
   type Token,
+  TOKEN_ROLES_MAX,
   tokenFields,
   type TokenId,
   type TokenRights,
-  TOKEN_ROLES_MAX,
   TOKENS_MAX,
   uint,
 } from '@kvd/protocol';
+import { recordHash } from '../../bytes/content-hash.js';
 import { grownRecord } from '../../bytes/grown-record.js';
-import { Hash64, recordHash } from '../../bytes/content-hash.js';
-import { decodeRecord, seal, unseal } from '../../bytes/sealed.js';
-import type { StoreOp } from '../../database/ordered-store.js';
+import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import { KIND_RIGHTS } from '../state/state-records.js';
-import { errorResult } from './batches.js';
-import { type Revocation, REVOCATION, RevokedNames } from './revoked-names.js';
+import { DONE, errorResult } from './batches.js';
 import { ROLE, RoleTable } from './roles.js';
+import { logicalKey, sortMap, Table } from './table.js';
 
 /** A token as the state has it. What was added at IDENTITY_LEVEL is 0 in tokens from before. */
 interface StoredToken extends Token {
@@ -114,6 +113,15 @@ const CHANGES = uint('changes of rights');
 const KEYS = record<{ keys: Uint8Array }>('login keys', {
   keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
 });
+/** When the token of a name was revoked. A certificate from before that does not stand for a later token of the name. */
+interface Revocation {
+  /** A number made of the slot and the place in its batch, which gives the order. */
+  readonly position: number;
+  readonly wallMs: number;
+}
+
+const REVOCATION = record<Revocation>('revoked name', { position: uint('position'), wallMs: uint('time') });
+
 const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token>>(
   'token',
   tokenFields,
@@ -137,13 +145,11 @@ const FROM_BEFORE = {
 } as const;
 const NO_KEYS = new Uint8Array(0);
 const ON = encodeAs(SETTINGS, { enabled: true });
-const DONE: CommandResult = { type: 'done' };
+
 const ADMIN: TokenRights = { admin: true, grants: [], endsMs: 0, rate: 0 };
 const REPLICA: Asker = askerOf({ name: '', rights: ADMIN });
 
-export class RightsTable {
-  /** The table's part of the content hash. */
-  readonly hash = new Hash64();
+export class RightsTable extends Table {
   /** Changes whenever something in the table does, so that open watches are judged again. */
   version = 0;
   /** How many commands have changed tokens, roles or `enabled`, from ETCD_LEVEL on. The same on all replicas. */
@@ -153,11 +159,12 @@ export class RightsTable {
   clusterMs: ClusterMs = 0;
   private readonly byName = new Map<string, Kept>();
   private readonly byId = new Map<TokenId, Kept>();
-  private readonly revoked = new RevokedNames();
+  /** In the order in which they were revoked. */
+  private readonly revoked = new Map<string, Revocation>();
   private readonly roles = new RoleTable();
   private keys: Uint8Array = NO_KEYS;
-  /** The names of tokens to write, or to remove, in the next flush. */
-  private readonly dirty = new Set<string>();
+  /** The bodies of all records, by name. */
+  private readonly bodies = new Map<string, Uint8Array>();
   /** The changes that takeNews() returns next. */
   private readonly news: RightsChange[] = [];
 
@@ -173,10 +180,6 @@ export class RightsTable {
   /** The password of the token with this name; null: it has none, or there is no such token. */
   passwordOf(name: string): Password | null {
     return this.byName.get(name)?.token.password ?? null;
-  }
-
-  get dirtySize(): number {
-    return this.dirty.size;
   }
 
   /** The holder of the token with this id at this time; null: there is no such token, or it has ended. */
@@ -224,7 +227,7 @@ export class RightsTable {
 
   /** Was there a token of this name that is gone? */
   wasRevoked(name: string): boolean {
-    return this.revoked.get(name) !== undefined;
+    return this.revoked.has(name);
   }
 
   /** The name of a token, even if it has ended; empty: no token has this id. */
@@ -259,9 +262,8 @@ export class RightsTable {
   run(command: RightsCommand, call: RightsCall): CommandResult {
     const result = this.change(command, call);
     if (result.type !== 'error' && call.level >= ETCD_LEVEL && command.type !== 'login-key') {
-      const before = this.bodyOf(CHANGES_KEY);
       this.changes += 1;
-      this.rewrite(CHANGES_KEY, before, this.bodyOf(CHANGES_KEY));
+      this.write(CHANGES_KEY, encodeAs(CHANGES, this.changes));
     }
     if (result.type !== 'error')
       this.news.push({
@@ -292,17 +294,6 @@ export class RightsTable {
     return this.news.splice(0);
   }
 
-  /** The changes since the last call, as operations on logical keys, sealed with `flush`. */
-  takeChanges(flush: number): StoreOp[] {
-    const ops = [...this.dirty].map((name) => {
-      const key = logicalKey(name);
-      const body = this.bodyOf(name);
-      return { key, value: body === null ? null : seal(key, flush, body) };
-    });
-    this.dirty.clear();
-    return ops;
-  }
-
   /** Loads one record. @throws StoreError damaged */
   load(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
@@ -315,12 +306,13 @@ export class RightsTable {
     else if (name === LOGIN_KEYS) this.keys = decodeRecord(logical, body, KEYS).keys;
     else if (name === CHANGES_KEY) this.changes = decodeRecord(logical, body, CHANGES);
     else this.keep(decodeRecord(logical, body, TOKEN));
+    this.bodies.set(name, Uint8Array.from(body));
     this.hash.add(recordHash(logical, body));
   }
 
   /** To be called after the last record was loaded. */
   loaded(): void {
-    this.revoked.loaded();
+    sortMap(this.revoked, ([, a], [, b]) => a.position - b.position);
     // Tokens may have been loaded before their roles.
     for (const kept of this.byName.values()) kept.forgetAsker();
   }
@@ -383,10 +375,10 @@ export class RightsTable {
     const { role } = command;
     if (command.type === 'role-delete' && role === ROOT_ROLE && this.on)
       return errorResult('KVD_CONDITION_FALSE', `the role ${role} makes admins, so it cannot be deleted`);
-    const before = this.roles.bodyOf(role);
+
     const result = this.roles.run(command);
     if (result.type === 'error') return result;
-    this.rewrite(ROLE_PREFIX + role, before, this.roles.bodyOf(role));
+    this.write(ROLE_PREFIX + role, this.roles.bodyOf(role));
     // replace() moves a token to the end of the map, so the loop meets it once more, without the role.
     for (const kept of this.byName.values()) {
       if (!kept.token.more.roles.includes(role)) continue;
@@ -493,20 +485,13 @@ export class RightsTable {
   }
 
   private remember(name: string, revocation: Revocation): void {
-    this.forget(name);
-    this.revoked.set(name, revocation);
-    this.hash.add(hashOfRevoked(name, revocation));
-    this.dirty.add(REVOKED_PREFIX + name);
-    const { surplus } = this.revoked;
-    if (surplus !== undefined) this.forget(surplus);
-  }
-
-  private forget(name: string): void {
-    const revoked = this.revoked.get(name);
-    if (revoked === undefined) return;
     this.revoked.delete(name);
-    this.hash.subtract(hashOfRevoked(name, revoked));
-    this.dirty.add(REVOKED_PREFIX + name);
+    this.revoked.set(name, revocation);
+    this.write(REVOKED_PREFIX + name, encodeAs(REVOCATION, revocation));
+    if (this.revoked.size <= TOKENS_MAX) return;
+    const [oldest = ''] = this.revoked.keys();
+    this.revoked.delete(oldest);
+    this.write(REVOKED_PREFIX + oldest, null);
   }
 
   private enable(token: StoredToken): CommandResult {
@@ -528,21 +513,20 @@ export class RightsTable {
     const before = this.byName.get(token.name);
     if (before !== undefined) this.remove(before);
     this.keep(token);
-    this.hash.add(hashOf(token));
-    this.touch(token.name);
+    this.write(token.name, encodeAs(TOKEN, token));
   }
 
   private setKeys(keys: Uint8Array): void {
-    const before = this.bodyOf(LOGIN_KEYS);
     this.keys = keys;
-    this.rewrite(LOGIN_KEYS, before, this.bodyOf(LOGIN_KEYS));
+    this.write(LOGIN_KEYS, keys.length === 0 ? null : encodeAs(KEYS, { keys }));
   }
 
-  private rewrite(name: string, before: Uint8Array | null, after: Uint8Array | null): void {
-    const key = logicalKey(name);
-    if (before !== null) this.hash.subtract(recordHash(key, before));
-    if (after !== null) this.hash.add(recordHash(key, after));
-    this.touch(name);
+  /** Writes a record. Null removes it. */
+  private write(name: string, body: Uint8Array | null): void {
+    this.rewrite(logicalKey(KIND_RIGHTS, Buffer.from(name)), this.bodies.get(name) ?? null, body);
+    if (body === null) this.bodies.delete(name);
+    else this.bodies.set(name, body);
+    this.version += 1;
   }
 
   private keep(token: StoredToken): void {
@@ -552,37 +536,17 @@ export class RightsTable {
   }
 
   private remove({ token }: Kept): void {
-    this.hash.subtract(hashOf(token));
     this.byName.delete(token.name);
     for (const id of idsOf(token)) this.byId.delete(id);
-    this.touch(token.name);
+    this.write(token.name, null);
   }
 
   private turn(on: boolean): void {
     if (this.on === on) return;
     this.on = on;
-    this.rewrite(SETTINGS_KEY, on ? null : ON, on ? ON : null);
+    this.write(SETTINGS_KEY, on ? ON : null);
     // While rights were off, everybody could add one.
     if (on) this.setKeys(NO_KEYS);
-  }
-
-  private touch(name: string): void {
-    this.dirty.add(name);
-    this.version += 1;
-  }
-
-  /** The body of a record; null: there is none. */
-  private bodyOf(name: string): Uint8Array | null {
-    if (name === SETTINGS_KEY) return this.on ? ON : null;
-    if (name.startsWith(REVOKED_PREFIX)) {
-      const revoked = this.revoked.get(name.slice(REVOKED_PREFIX.length));
-      return revoked === undefined ? null : encodeAs(REVOCATION, revoked);
-    }
-    if (name.startsWith(ROLE_PREFIX)) return this.roles.bodyOf(name.slice(ROLE_PREFIX.length));
-    if (name === CHANGES_KEY) return this.changes === 0 ? null : encodeAs(CHANGES, this.changes);
-    if (name === LOGIN_KEYS) return this.keys.length === 0 ? null : encodeAs(KEYS, { keys: this.keys });
-    const kept = this.byName.get(name);
-    return kept === undefined ? null : encodeAs(TOKEN, kept.token);
   }
 
   private bestAdminBut(name: string): AdminKind {
@@ -624,14 +588,6 @@ function isAdmin({ rights, more }: StoredToken): boolean {
   return rights.admin || more.roles.includes(ROOT_ROLE);
 }
 
-function hashOf(token: StoredToken): Hash64 {
-  return recordHash(logicalKey(token.name), encodeAs(TOKEN, token));
-}
-
-function hashOfRevoked(name: string, revocation: Revocation): Hash64 {
-  return recordHash(logicalKey(REVOKED_PREFIX + name), encodeAs(REVOCATION, revocation));
-}
-
 /** How an admin without an end gets in. The later, the better. */
 const ADMIN_KINDS = ['none', 'by certificate', 'by secret or password'] as const;
 type AdminKind = (typeof ADMIN_KINDS)[number];
@@ -651,8 +607,4 @@ function unknown(name: string): CommandResult {
 
 function noRole(role: string): CommandResult {
   return errorResult('KVD_NOT_FOUND', `there is no role ${role}`);
-}
-
-function logicalKey(name: string): Buffer {
-  return Buffer.concat([Buffer.of(KIND_RIGHTS), Buffer.from(name, 'utf8')]);
 }

@@ -14,11 +14,9 @@ import {
   roleRanges,
   ROLES_MAX,
 } from '@kvd/protocol';
-import { errorResult } from './batches.js';
+import { DONE, errorResult } from './batches.js';
 
 type RoleCommand = Extract<Command, { readonly type: 'role-create' | 'role-delete' | 'role-grant' }>;
-
-const DONE: CommandResult = { type: 'done' };
 
 export const ROLE = record<Pick<Role, 'ranges'>>('role', { ranges: roleRanges });
 

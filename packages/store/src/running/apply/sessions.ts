@@ -6,6 +6,7 @@
  * block is written again only when it got a new result, so it may hold forgotten ones; those below the
  * session's lowest unanswered sequence do not count.
  */
+import { crc32 } from 'node:zlib';
 import {
   type ClusterMs,
   type CommandResult,
@@ -20,19 +21,18 @@ import {
   SESSION_IN_FLIGHT_MAX,
   SESSION_TTL_MS,
   type SessionId,
-  type TxnOperationResult,
   SESSIONS_MAX,
   str,
+  type TxnOperationResult,
   uint,
   withReserve,
 } from '@kvd/protocol';
-import { crc32 } from 'node:zlib';
 import { Hash64 } from '../../bytes/content-hash.js';
 import { decodeBody, decodeRecord, seal, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
-import { mayTake, type Taker } from './taker.js';
 import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../state/state-records.js';
+import { mayTake, sortMap, type Taker } from './table.js';
 
 export const RESULTS_PER_BLOCK = 256;
 /** Limit of the stored results of all sessions. Further commands are refused as overloaded. */
@@ -123,9 +123,9 @@ export class SessionTable {
   }
 
   open(id: SessionId, now: ClusterMs, principal = ''): void {
-    this.insert(newSession(id, now, 1, principal));
-    const session = this.sessions.get(id);
-    if (session !== undefined) this.dirty.add(session);
+    const session = newSession(id, now, 1, principal);
+    this.insert(session);
+    this.dirty.add(session);
   }
 
   /** Notes that the session was active. */
@@ -248,9 +248,7 @@ export class SessionTable {
 
   /** To be called after the last record was loaded. Sorts the sessions by expiry. */
   loaded(): void {
-    const sessions = [...this.sessions.values()].sort((a, b) => a.activeMs - b.activeMs || a.id - b.id);
-    this.sessions.clear();
-    for (const session of sessions) this.sessions.set(session.id, session);
+    sortMap(this.sessions, ([, a], [, b]) => a.activeMs - b.activeMs || a.id - b.id);
   }
 
   /** The session of a stored result. @throws StoreError damaged */

@@ -1,16 +1,15 @@
 /** Works out what a transaction does, all or nothing. Changes nothing itself. */
 import {
-  type CommandResult,
   type Compare,
   type CompareNumber,
   type Comparison,
-  JOBS_LEVEL,
-  LEASE_KEYS_MAX,
-  type LeaseId,
-  journalDigits,
   jobOrder,
   jobPlace,
+  JOBS_LEVEL,
+  journalDigits,
   journalPrefix,
+  LEASE_KEYS_MAX,
+  type LeaseId,
   parseInt64,
   partBytesHint,
   queuePrefix,
@@ -21,14 +20,14 @@ import {
   type TxnOperationResult,
 } from '@kvd/protocol';
 import { asBuffer, keyBytes, keyText } from '../../bytes/bytes.js';
-import { entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
-import { errorResult, type RangeRead } from './batches.js';
-import type { NewNumbers } from './journals.js';
-import type { Change, KeySpace } from './key-space.js';
-import type { QueueIndex } from '../queues/queue-index.js';
-import { asText, prefixOf, type QueueTable } from '../queues/queue-table.js';
 import { freeOrder } from '../queues/free-order.js';
 import { changesOfMove, jobFields, triesIn } from '../queues/job-changes.js';
+import type { QueueIndex } from '../queues/queue-index.js';
+import { asText, prefixOf, type QueueTable } from '../queues/queue-table.js';
+import { entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
+import { errorResult, type Failure, type RangeRead } from './batches.js';
+import type { NewNumbers } from './journals.js';
+import type { Change, KeySpace } from './key-space.js';
 import { Victims } from './victims.js';
 
 export interface TxnDone {
@@ -37,7 +36,6 @@ export interface TxnDone {
   readonly results: readonly TxnOperationResult[];
 }
 
-type Failure = Extract<CommandResult, { type: 'error' }>;
 type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
 
 const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a key at most once');

@@ -4,15 +4,10 @@
  * revision that made it and the one that superseded it.
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import { nextPairs, type Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { keyText } from '../../bytes/bytes.js';
-import { unseal } from '../../bytes/sealed.js';
-import type { OrderedStore, Pair } from '../../database/ordered-store.js';
-import { asStoreError } from '../../errors.js';
-import { isIn } from '../state/key-range.js';
-import { PREFIX_BYTES } from '../state/state-records.js';
-import { revisionOfVersion, supersededBy } from './history-records.js';
+import { isIn, PLAIN_SCAN, textRangeOf } from '../state/key-range.js';
+import { opened, revisionOfVersion, supersededBy } from './history-records.js';
 import { scanState } from './scan.js';
 
 /** With more versions than this, reading what all revisions did is about as fast. */
@@ -26,65 +21,46 @@ export interface Changes {
   readonly since: Revision;
 }
 
-type Range = Pick<ScanRequest, 'from' | 'to'>;
-
 /** Finds changes before a revision. Null: the range has too many keys or versions. */
-export function changesOf(
-  store: OrderedStore,
+export function* changesOf(
   model: StateModel,
-  range: Range,
+  asked: Pick<ScanRequest, 'from' | 'to'>,
   before: Revision,
-  done: Done<Changes | null>,
-): void {
-  const [from, to] = [keyText(range.from), keyText(range.to)];
-  const { generation, spans, revision } = model;
-  const compactRevision = model.compactRevisionOf({ from, to });
-  const found = new Set(model.space.history.changesOf((key) => isIn(key, { from, to })));
-  const isOneKey = to === `${from}\0`;
+): Steps<Changes | null> {
+  const range = textRangeOf(asked);
+  const { store, generation, spans, revision } = model;
+  const compactRevision = model.compactRevisionOf(range);
+  const found = new Set(model.space.history.changesOf((key) => isIn(key, range)));
+  const foundSince = (since: Revision): Changes => ({
+    revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
+    since,
+  });
+  const isOneKey = range.to === `${range.from}\0`;
   const versions = store.range(
     ...(isOneKey
-      ? spans.rangesBack(generation, from, before, compactRevision, revision)
-      : spans.rangesOf(generation, { from, to }, compactRevision, revision)),
+      ? spans.rangesBack(generation, range.from, before, compactRevision, revision)
+      : spans.rangesOf(generation, range, compactRevision, revision)),
   );
-  const end = (error: Error | null, since: Revision | null): void => {
-    versions.close();
-    const revisions = (): Revision[] => [...found].filter((each) => each < before).sort((a, b) => b - a);
-    done(error, since === null ? null : { revisions: revisions(), since });
-  };
-  const readOn = (count: number): void => {
-    versions.next(DISK_PAGE, (error, pairs) => {
-      const last = pairs.at(-1);
-      if (error !== null || last === undefined) return end(error, 0);
-      try {
-        for (const pair of pairs) for (const each of changesIn(pair)) found.add(each);
-      } catch (thrown) {
-        return end(asStoreError(thrown), null);
-      }
-      if (count + pairs.length < VERSIONS_MAX) return readOn(count + pairs.length);
-      // The versions of one key come newest first.
-      end(null, isOneKey ? revisionOfVersion(last[0]) : null);
+  try {
+    const { entries, next } = yield* scanState(model, {
+      ...PLAIN_SCAN,
+      from: asked.from,
+      to: asked.to,
+      keysOnly: true,
     });
-  };
-  scanState(store, model, { ...KEYS, ...range }, (error, { entries, next }) => {
+    if (next !== null) return null;
     for (const { modRevision } of entries) found.add(modRevision);
-    if (error !== null || next !== null) end(error, null);
-    else readOn(0);
-  });
+    for (let count = 0; ; ) {
+      const pairs = yield* nextPairs(versions, DISK_PAGE);
+      const last = pairs.at(-1);
+      if (last === undefined) return foundSince(0);
+      for (const [logical, body] of pairs.map(opened))
+        found.add(revisionOfVersion(logical)).add(supersededBy(body));
+      count += pairs.length;
+      // The versions of one key come newest first.
+      if (count >= VERSIONS_MAX) return isOneKey ? foundSince(revisionOfVersion(last[0])) : null;
+    }
+  } finally {
+    versions.close();
+  }
 }
-
-function changesIn([diskKey, sealed]: Pair): readonly Revision[] {
-  const logical = diskKey.subarray(PREFIX_BYTES);
-  return [revisionOfVersion(logical), supersededBy(unseal(logical, sealed).body)];
-}
-
-/** How the present keys are read, page by page. */
-const KEYS = {
-  type: 'scan',
-  timeoutMs: 0,
-  consistency: 'stale',
-  limit: 0,
-  keysOnly: true,
-  countOnly: false,
-  revision: 0,
-  reverse: false,
-} as const;

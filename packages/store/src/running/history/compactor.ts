@@ -7,23 +7,23 @@
  * of a record is written again. Each event keeps its place in its revision, since a reader may go on from there.
  */
 import { type HistoryPosition, isOfPrograms, type Revision } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
 import { keyBytes } from '../../bytes/bytes.js';
 import { addSealed, subtractSealed } from '../../bytes/content-hash.js';
-import { seal, unseal } from '../../bytes/sealed.js';
-import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
-import { damaged } from '../../errors.js';
+import { seal } from '../../bytes/sealed.js';
+import type { StoreOp } from '../../database/ordered-store.js';
+import { firstPairs, type Steps } from '../../steps.js';
+import type { StateModel } from '../apply/model.js';
 import { isStub, sizeOf } from '../state/kv-record.js';
-import { PREFIX_BYTES, type StateHead, stateKey, valueKey } from '../state/state-records.js';
+import { type StateHead, stateKey, valueKey } from '../state/state-records.js';
 import {
   decodeRevisions,
   encodePart,
-  type RevisionPart,
+  opened,
   recordBody,
   revisionKey,
+  type RevisionPart,
   type StoredEvent,
 } from './history-records.js';
-import type { VersionSpans } from './version-spans.js';
 
 /** Limits of a page: records of revisions that are read, and operations after which it ends. */
 const PAGE_READS = 32;
@@ -52,15 +52,14 @@ export const programsThrough = (
 
 /**
  * Makes the next page. With `ofPrograms`, only of their keys: to be done when there is nothing else to remove.
- * `flush`: the number of the write. Errors: StoreError damaged.
+ * `flush`: the number of the write. @throws StoreError damaged
  */
-export function compactPage(
-  store: OrderedStore,
+export function* compactPage(
+  { store, spans, onDisk }: StateModel,
   head: StateHead,
-  spans: VersionSpans,
-  { flush, ofPrograms }: { readonly flush: number; readonly ofPrograms: boolean },
-  done: Done<CompactedPage>,
-): void {
+  flush: number,
+  ofPrograms: boolean,
+): Steps<CompactedPage> {
   const { generation, kept, programsFrom, compactRevision } = head;
   const begin = { revision: kept.compactedThrough, index: 0 };
   const { from, through, isGone }: Round = ofPrograms
@@ -70,7 +69,7 @@ export function compactPage(
         isGone: isOfPrograms,
       }
     : { from: begin, through: compactRevision, isGone: () => true };
-  const reader = store.range({
+  const pairs = yield* firstPairs(store, PAGE_READS, {
     gte: stateKey(generation, revisionKey(from.revision, from.index)),
     lt: stateKey(generation, revisionKey(through + 1)),
   });
@@ -80,8 +79,7 @@ export function compactPage(
   const hash = kept.hash.clone();
   let { compactedThrough, records } = kept;
   let next = programsFrom;
-  let isLast = false;
-  const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
+  let isLast = pairs.length < PAGE_READS;
   const remove = (diskKey: Buffer, sealed: Buffer): void => {
     subtractSealed(hash, sealed);
     records -= 1;
@@ -89,51 +87,42 @@ export function compactPage(
   };
   const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
     if (before === 0) return;
-    const found = spans.find(read, key, before, superseded);
-    if (found === undefined) throw damaged(`version ${before} of a key is missing from the history`);
+    const found = spans.find(onDisk, key, before, superseded);
     remove(stateKey(generation, found.logical), found.sealed);
     if (!isStub(found.record)) return;
     const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), before));
     values.push({ key: valueDiskKey, value: null, freed: sizeOf(found.record) });
   };
-  reader.next(PAGE_READS, (error, pairs) => {
-    reader.close();
-    let failure = error;
-    try {
-      isLast = pairs.length < PAGE_READS;
-      for (const [diskKey, sealed] of failure === null ? pairs : []) {
-        const logical = diskKey.subarray(PREFIX_BYTES);
-        const parts = decodeRevisions(logical, unseal(logical, sealed).body);
-        const { revision, index, more, events: last } = parts.at(-1) as RevisionPart;
-        isLast ||= revision > through;
-        if (revision > through) break;
-        for (const part of parts)
-          for (const event of part.events) if (isGone(event.key)) removeVersion(event, part.revision);
-        const rest = parts.flatMap((part) => without(part, isGone));
-        if (rest.length === 0) remove(diskKey, sealed);
-        else if (parts.some(({ events }) => events.some(({ key }) => isGone(key)))) {
-          const body = recordBody(
-            rest.length,
-            Buffer.concat(rest.map((part) => Buffer.from(encodePart(part)))),
-          );
-          const value = seal(logical, flush, body);
-          subtractSealed(hash, sealed);
-          addSealed(hash, value);
-          ops.push({ key: diskKey, value });
-        }
-        if (ofPrograms)
-          next = more ? { revision, index: index + last.length } : { revision: revision + 1, index: 0 };
-        else compactedThrough = more ? revision - 1 : revision;
-        if (ops.length < PAGE_RECORDS) continue;
-        isLast = false;
-        break;
-      }
-    } catch (thrown) {
-      failure = thrown instanceof Error ? thrown : new Error(String(thrown));
+  for (const pair of pairs) {
+    const [diskKey, sealed] = pair;
+    const [logical, old] = opened(pair);
+    const parts = decodeRevisions(logical, old);
+    const { revision, index, more, events: last } = parts.at(-1) as RevisionPart;
+    isLast ||= revision > through;
+    if (revision > through) break;
+    for (const part of parts)
+      for (const event of part.events) if (isGone(event.key)) removeVersion(event, part.revision);
+    const rest = parts.flatMap((part) => without(part, isGone));
+    if (rest.length === 0) remove(diskKey, sealed);
+    else if (parts.some(({ events }) => events.some(({ key }) => isGone(key)))) {
+      const body = recordBody(rest.length, Buffer.concat(rest.map((part) => Buffer.from(encodePart(part)))));
+      const value = seal(logical, flush, body);
+      subtractSealed(hash, sealed);
+      addSealed(hash, value);
+      ops.push({ key: diskKey, value });
     }
-    ops.push(...values);
-    done(failure, { ops, head: { kept: { compactedThrough, records, hash }, programsFrom: next }, isLast });
-  });
+    if (ofPrograms)
+      next = more ? { revision, index: index + last.length } : { revision: revision + 1, index: 0 };
+    else compactedThrough = more ? revision - 1 : revision;
+    if (ops.length < PAGE_RECORDS) continue;
+    isLast = false;
+    break;
+  }
+  return {
+    ops: [...ops, ...values],
+    head: { kept: { compactedThrough, records, hash }, programsFrom: next },
+    isLast,
+  };
 }
 
 /** What is left of a part: a part for each row of events that stay. */

@@ -6,131 +6,76 @@
  * million revisions costs no more than another. A range with too many keys for that is read on, revision by
  * revision.
  */
-import type { HistoryPage, HistoryPosition, Revision, RevisionEvents } from '@kvd/protocol';
-import type { Done, HistoryBackQuery } from '@kvd/replica';
+import type { HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
+import type { HistoryBackQuery } from '@kvd/replica';
+import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import { keyText } from '../../bytes/bytes.js';
-import type { OrderedStore } from '../../database/ordered-store.js';
-import { asStoreError, damaged } from '../../errors.js';
 import { type Changes, changesOf } from './changes-of-range.js';
-import { HistoryLines } from './history-lines.js';
-import { FAR_EVENTS } from './history-reader.js';
-import { refusalOf } from './refusal.js';
+import { FAR_EVENTS, HistoryLines, missing, NEAR_EVENTS } from './history-lines.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
-import type { TextRange } from '../state/key-range.js';
-import { PartsBefore } from './parts-before.js';
+import { readPartsBefore } from './revision-parts.js';
 
 /** A page of what was done before `query.before`. Compacted history is left out, without an error. */
-export function historyPageBack(
-  store: OrderedStore,
-  model: StateModel,
-  query: HistoryBackQuery,
-  nearEvents: number,
-  done: Done<HistoryPage>,
-): void {
-  const { revision, index } = query.before;
-  const before = revision === 0 ? { revision: model.revision + 1, index: 0 } : query.before;
-  const newest = index === 0 ? before.revision - 1 : before.revision;
-  const page = new PageBack(store, model, query, before);
-  // The page before came from another replica, and this one is behind it.
-  if (newest > model.revision) page.refuse(newest, done);
-  else page.read(nearEvents, done);
-}
-
-class PageBack {
-  private readonly lines: HistoryLines;
-  private readonly range: TextRange;
-  private readonly revision: Revision;
+export class PageBack extends HistoryLines {
   /** Events before this position are still to be read. */
   private position: HistoryPosition;
-  private isFull = false;
   /** True if nothing before the position is kept. */
   private isAtEnd = false;
 
-  constructor(
-    private readonly store: OrderedStore,
-    private readonly model: StateModel,
-    private readonly query: HistoryBackQuery,
-    before: HistoryPosition,
-  ) {
-    this.range = { from: keyText(query.from), to: keyText(query.to) };
-    this.lines = new HistoryLines(store, model, { ...query, previous: true });
-    this.revision = model.revision;
-    this.position = before;
+  constructor(model: StateModel, query: HistoryBackQuery) {
+    super(model, { ...query, previous: true });
+    this.position = query.before.revision === 0 ? { revision: model.revision + 1, index: 0 } : query.before;
   }
 
-  /** The revision is not known here. */
-  refuse(revision: Revision, done: Done<HistoryPage>): void {
-    this.store.defer(() => done(refusalOf(this.model, revision, this.range), this.result()));
-  }
-
-  read(nearEvents: number, done: Done<HistoryPage>): void {
-    const finish = (error: Error | null): void => this.finish(error, done);
-    this.readOn(nearEvents, (error) => {
-      if (error !== null || this.isFull || this.isAtEnd) return finish(error);
-      changesOf(this.store, this.model, this.query, this.nextRevision + 1, (failure, changes) => {
-        if (failure !== null) finish(failure);
-        else if (changes === null) this.readOn(FAR_EVENTS, finish);
-        else this.readChanges(changes, finish);
-      });
-    });
+  *read(nearEvents = NEAR_EVENTS): Steps<HistoryPage> {
+    // The page before came from another replica, and this one is behind it.
+    if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
+    try {
+      yield* this.readOn(nearEvents);
+      if (!this.isFull && !this.isAtEnd) {
+        const changes = yield* changesOf(this.model, this.query, this.nextRevision + 1);
+        yield* changes === null ? this.readOn(FAR_EVENTS) : this.readChanges(changes);
+      }
+    } catch (error) {
+      // History that was compacted during the read may be missing. That is no error: the pages just end there.
+      if (this.nextRevision > this.compactRevision) throw error;
+      this.isAtEnd = true;
+    }
+    // Within a revision events have the order in which they were done.
+    const revisions = this.revisions.map((line) => ({ ...line, events: line.events.toReversed() }));
+    return this.page(this.isAtEnd ? null : this.position, revisions);
   }
 
   /** Reads up to about this many events, one after the other. */
-  private readOn(eventsMax: number, done: (error: Error | null) => void): void {
+  private *readOn(eventsMax: number): Steps {
     let left = eventsMax;
     let isEnd = false;
-    this.partsBefore().read(
-      (part) => {
-        if (this.isAfter(part)) return true;
-        if (part.revision > this.compactRevision) {
-          this.mustFollow(part);
-          left -= part.events.length;
-          return this.take(part) && left > 0;
-        }
-        isEnd = true;
-        return false;
-      },
-      (error, isAll) => {
-        if (error !== null || !(isEnd || isAll)) return done(error);
-        if (this.nextRevision > this.compactRevision && !this.model.mayLack(this.nextRevision))
-          return done(this.missing());
-        this.isAtEnd = true;
-        done(null);
-      },
-    );
+    const isAll = yield* readPartsBefore(this.model, this.position, (part) => {
+      if (this.isAfter(part)) return true;
+      isEnd = part.revision <= this.compactRevision;
+      left -= part.events.length;
+      return !isEnd && this.take(part) && left > 0;
+    });
+    if (!isEnd && !isAll) return;
+    if (this.nextRevision > this.compactRevision && !this.model.mayLack(this.nextRevision))
+      throw missing(this.nextRevision);
+    this.isAtEnd = true;
   }
 
   /** Reads only these revisions. */
-  private readChanges({ revisions, since }: Changes, done: (error: Error | null) => void): void {
+  private *readChanges({ revisions, since }: Changes): Steps {
     const oldest = Math.max(since, this.compactRevision + 1);
-    const wanted = revisions.filter((revision) => revision >= oldest);
-    const next = (at: number): void => {
-      const revision = wanted[at];
-      if (this.isFull) return done(null);
-      if (revision === undefined) {
-        if (since > this.compactRevision) this.isFull = true;
-        else this.isAtEnd = true;
-        this.position = { revision: oldest, index: 0 };
-        return done(null);
-      }
+    for (const revision of revisions.filter((each) => each >= oldest)) {
       if (revision < this.position.revision) this.position = { revision: revision + 1, index: 0 };
-      this.partsBefore().read(
-        (part) => {
-          if (this.isAfter(part)) return true;
-          if (part.revision < revision) return false;
-          this.mustFollow(part);
-          return this.take(part) && part.index > 0;
-        },
-        (error) => (error === null ? next(at + 1) : done(error)),
+      yield* readPartsBefore(
+        this.model,
+        this.position,
+        (part) => this.isAfter(part) || (part.revision >= revision && this.take(part) && part.index > 0),
       );
-    };
-    next(0);
-  }
-
-  private partsBefore(): PartsBefore {
-    const { generation, space } = this.model;
-    return new PartsBefore(this.store, generation, space.history, this.position);
+      if (this.isFull) return;
+    }
+    this.isAtEnd = since <= this.compactRevision;
+    this.position = { revision: oldest, index: 0 };
   }
 
   /** True if the part has nothing that is before the position. */
@@ -146,15 +91,7 @@ class PageBack {
       position.index === 0
         ? revision === position.revision - 1 && !more
         : revision === position.revision && index + events.length >= position.index;
-    if (!follows && !this.model.mayLack(this.nextRevision)) throw this.missing();
-  }
-
-  private missing(): Error {
-    return damaged(`the history of revision ${this.nextRevision} is missing`);
-  }
-
-  private get compactRevision(): Revision {
-    return this.model.compactRevisionOf(this.range);
+    if (!follows && !this.model.mayLack(this.nextRevision)) throw missing(this.nextRevision);
   }
 
   /** The revision before the position, or of the events before it. */
@@ -166,31 +103,18 @@ class PageBack {
   /** Takes the events of a part that are before the position, the last one first. Returns false if the page is full. */
   private take(part: RevisionPart): boolean {
     const { revision, index, events } = part;
-    this.isFull = this.lines.isOverLimit(revision);
+    this.mustFollow(part);
+    this.isFull = this.isOverLimit(revision);
     if (this.isFull) return false;
     const isCut = revision === this.position.revision;
     const end = isCut ? Math.min(this.position.index - index, events.length) : events.length;
     for (let i = end - 1; i >= 0; i -= 1) {
-      if (this.lines.take(part, events[i] as StoredEvent)) continue;
+      if (this.takeEvent(part, events[i] as StoredEvent)) continue;
       this.position = { revision, index: index + i + 1 };
       this.isFull = true;
       return false;
     }
     this.position = { revision, index };
     return true;
-  }
-
-  private finish(error: Error | null, done: Done<HistoryPage>): void {
-    // History that was compacted during the read may be missing. That is no error: the pages just end there.
-    if (error !== null && this.nextRevision <= this.compactRevision) this.isAtEnd = true;
-    done(error === null || this.isAtEnd ? null : asStoreError(error), this.result());
-  }
-
-  result(): HistoryPage {
-    const { revision, isAtEnd, compactRevision } = this;
-    // Within a revision events have the order in which they were done.
-    const inOrder = (line: RevisionEvents): RevisionEvents => ({ ...line, events: line.events.toReversed() });
-    const revisions = this.lines.revisions.map(inOrder);
-    return { type: 'history', revisions, next: isAtEnd ? null : this.position, revision, compactRevision };
   }
 }

@@ -1,7 +1,9 @@
-/** The lines of a page of the history: the events of a range that were taken, with what the keys held. */
+/** What pages of the history share, in both directions: the events of a range that were taken, with what the keys held. */
 import {
   type Entry,
   eventBytes,
+  type HistoryPage,
+  type HistoryPosition,
   type KvEvent,
   noteBytes,
   PAGE_BYTES_MAX,
@@ -9,19 +11,22 @@ import {
   type Revision,
   type RevisionEvents,
 } from '@kvd/protocol';
-import type { StateModel } from '../apply/model.js';
-import { keyBytes, keyText } from '../../bytes/bytes.js';
-import type { OrderedStore } from '../../database/ordered-store.js';
+import { keyBytes } from '../../bytes/bytes.js';
 import { damaged } from '../../errors.js';
-import { isIn, type TextRange } from '../state/key-range.js';
+import type { StateModel } from '../apply/model.js';
+import { isIn, type TextRange, textRangeOf } from '../state/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../state/kv-record.js';
-import { stateKey } from '../state/state-records.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
 
 /** The most versions that are looked up on disk for one page, all in one turn of about 20 ms. */
 const LOOKUPS_MAX = 8192;
 
-export interface LinesQuery {
+/** How many events are read one by one before the keys of the range are asked instead. */
+export const NEAR_EVENTS = 4096;
+/** The most events that a page reads if the range has too many keys to ask. That takes about 0.1 s, over many turns. */
+export const FAR_EVENTS = 16 * NEAR_EVENTS;
+
+interface LinesQuery {
   readonly from: Uint8Array;
   readonly to: Uint8Array;
   /** Highest number of revisions. 0: as many as fit a page. */
@@ -31,22 +36,39 @@ export interface LinesQuery {
 }
 
 export class HistoryLines {
-  readonly revisions: RevisionEvents[] = [];
-  private readonly range: TextRange;
+  protected readonly revisions: RevisionEvents[] = [];
+  protected readonly range: TextRange;
+  /** That of the state when the page was begun. */
+  protected readonly revision: Revision;
+  protected isFull = false;
   private bytes = 0;
   private events = 0;
   private lookups = 0;
 
   constructor(
-    private readonly store: OrderedStore,
-    private readonly model: StateModel,
-    private readonly query: LinesQuery,
+    protected readonly model: StateModel,
+    protected readonly query: LinesQuery,
   ) {
-    this.range = { from: keyText(query.from), to: keyText(query.to) };
+    this.range = textRangeOf(query);
+    this.revision = model.revision;
+  }
+
+  protected get compactRevision(): Revision {
+    return this.model.compactRevisionOf(this.range);
+  }
+
+  protected page(next: HistoryPosition | null, revisions = this.revisions): HistoryPage {
+    return {
+      type: 'history',
+      revisions,
+      next,
+      revision: this.revision,
+      compactRevision: this.compactRevision,
+    };
   }
 
   /** True if no event of this revision may be taken. */
-  isOverLimit(revision: Revision): boolean {
+  protected isOverLimit(revision: Revision): boolean {
     const { limit } = this.query;
     return limit > 0 && this.revisions.length >= limit && this.revisions.at(-1)?.revision !== revision;
   }
@@ -55,7 +77,7 @@ export class HistoryLines {
    * Takes an event if its key is wanted. Returns false if the page is full. @throws StoreError damaged: a
    * version is missing, or was compacted meanwhile
    */
-  take(part: RevisionPart, stored: StoredEvent): boolean {
+  protected takeEvent(part: RevisionPart, stored: StoredEvent): boolean {
     if (!isIn(stored.key, this.range)) return true;
     const event = this.resolve(part.revision, stored);
     const last = this.revisions.at(-1);
@@ -90,14 +112,16 @@ export class HistoryLines {
   }
 
   private fromDisk(key: string, revision: Revision, superseded: Revision | null): KvRecord {
-    const { model, store } = this;
+    const { model } = this;
     const read = (logical: Buffer): Buffer | undefined => {
       this.lookups += 1;
-      return store.get(stateKey(model.generation, logical));
+      return model.onDisk(logical);
     };
     const [first, last] = superseded === null ? [revision + 1, model.revision] : [superseded, superseded];
-    const found = model.spans.find(read, key, revision, first, last);
-    if (found === undefined) throw damaged(`version ${revision} of a key is missing from the history`);
-    return found.record;
+    return model.spans.find(read, key, revision, first, last).record;
   }
+}
+
+export function missing(revision: Revision): Error {
+  return damaged(`the history of revision ${revision} is missing`);
 }

@@ -26,9 +26,10 @@ import {
   type RevisionNote,
 } from '@kvd/protocol';
 import { keyBytes, keyText, readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
-import { decodeBody, sealNumbered } from '../../bytes/sealed.js';
+import { decodeBody, sealNumbered, unseal } from '../../bytes/sealed.js';
+import type { Pair } from '../../database/ordered-store.js';
 import { checkRecord, type KvRecord, storedOf } from '../state/kv-record.js';
-import { KIND_OLD_VERSION, KIND_REVISION, KIND_VERSION } from '../state/state-records.js';
+import { KIND_OLD_VERSION, KIND_REVISION, KIND_VERSION, PREFIX_BYTES } from '../state/state-records.js';
 
 export interface Version {
   /** The revision that made the version. */
@@ -56,14 +57,11 @@ export interface RevisionDone {
 }
 
 /** A part of what one revision did. */
-export interface RevisionPart {
-  readonly revision: number;
-  readonly note: RevisionNote;
+export interface RevisionPart extends RevisionDone {
   /** Place of the first event in the revision. */
   readonly index: number;
   /** True if another part follows. */
   readonly more: boolean;
-  readonly events: readonly StoredEvent[];
 }
 
 /** A record of what revisions did, before it is written. */
@@ -189,6 +187,12 @@ export function recordBody(parts: number, encoded: Uint8Array): Buffer {
   writer.begin();
   writer.array(parts);
   return Buffer.concat([writer.finish(), encoded]);
+}
+
+/** The logical key and the body of a record of the history on disk. @throws StoreError damaged */
+export function opened([diskKey, sealed]: Pair): [logical: Buffer, body: Buffer] {
+  const logical = diskKey.subarray(PREFIX_BYTES);
+  return [logical, unseal(logical, sealed).body];
 }
 
 /** The parts in a record, at least one. @throws StoreError damaged */

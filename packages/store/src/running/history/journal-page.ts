@@ -1,74 +1,104 @@
 /** Reads a page of a journal: its entries, with the author and time of each. */
 import {
-  JOURNAL_END,
   type Entry,
+  JOURNAL_END,
   journalDigits,
   journalIndex,
   type JournalPage,
   journalPrefix,
   type JournalRequest,
   KvdError,
+  type Revision,
+  type RevisionNote,
   type ScanPage,
 } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
+import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import type { OrderedStore } from '../../database/ordered-store.js';
-import { notesOf } from './notes.js';
+import { PLAIN_SCAN } from '../state/key-range.js';
+import { RevisionParts } from './revision-parts.js';
 import { scanState } from './scan.js';
 
-const SCAN = {
-  type: 'scan',
-  timeoutMs: 0,
-  consistency: 'stale',
-  keysOnly: false,
-  countOnly: false,
-  revision: 0,
-  reverse: false,
-} as const;
-interface Numbered {
-  readonly index: number;
-  readonly entry: Entry;
+/** To read on over so many revisions is cheaper than to look for the next one. */
+const NEAR = 256;
+
+interface Found extends ScanPage {
+  readonly numbered: readonly { readonly index: number; readonly entry: Entry }[];
 }
 
-export function journalPage(
-  store: OrderedStore,
+export function* journalPage(
   model: StateModel,
   { journal, from, limit }: Pick<JournalRequest, 'journal' | 'from' | 'limit'>,
-  done: Done<JournalPage>,
-): void {
+): Steps<JournalPage> {
   const prefix = journalPrefix(journal);
-  const to = Buffer.from(prefix + JOURNAL_END);
   const last = model.journals.lastOf(prefix);
-  const nothing: JournalPage = { type: 'journal', entries: [], last, more: false, revision: model.revision };
-  const scan = (first: Uint8Array, count: number, then: (page: ScanPage, found: Numbered[]) => void): void =>
-    scanState(store, model, { ...SCAN, from: first, to, limit: count }, (error, page) => {
-      if (error !== null) return done(error, nothing);
-      const found = page.entries.flatMap((entry) => {
-        const index = journalIndex(prefix, Buffer.from(entry.key).toString('utf8'));
-        return index === null ? [] : [{ index, entry }];
-      });
-      // Somebody may have put other keys there.
-      if (found.length === 0 && page.next !== null) scan(page.next, count, then);
-      else then(page, found);
-    });
-  const answer = ({ next, revision }: ScanPage, found: readonly Numbered[]): void => {
-    const revisions = [...new Set(found.map(({ entry }) => entry.modRevision))].sort((a, b) => a - b);
-    notesOf(store, model, { from: prefix, to: prefix + JOURNAL_END }, revisions, (error, notes) => {
-      const entries = found.map(({ index, entry: { value, modRevision } }) => {
-        const { wallMs = 0, principal = '' } = notes.get(modRevision) ?? {};
-        return { index, value, wallMs, principal };
-      });
-      done(error, { ...nothing, entries, more: next !== null, revision });
-    });
-  };
-  scan(Buffer.from(prefix + journalDigits(from)), limit, (page, found) => {
-    if (from === 0 || from > last || found[0]?.index === from) return answer(page, found);
+  const { numbered, next, revision } = yield* find(
+    model,
+    prefix,
+    Buffer.from(prefix + journalDigits(from)),
+    limit,
+  );
+  if (from > 0 && from <= last && numbered[0]?.index !== from) {
     // The entry is missing. That is an error only if all before it are missing, too: single entries may have
     // been deleted.
-    scan(Buffer.from(prefix), 1, (_, [first]) => {
-      if (first !== undefined && first.index < from) return answer(page, found);
+    const [first] = (yield* find(model, prefix, Buffer.from(prefix), 1)).numbered;
+    if (first === undefined || first.index >= from) {
       const message = `the first entry of journal '${journal}' that is there is ${first?.index ?? last + 1}, not ${from}`;
-      done(new KvdError('KVD_COMPACTED', message), nothing);
-    });
+      throw new KvdError('KVD_COMPACTED', message);
+    }
+  }
+  const compactRevision = model.compactRevisionOf({ from: prefix, to: prefix + JOURNAL_END });
+  const revisions = [...new Set(numbered.map(({ entry }) => entry.modRevision))].filter(
+    (each) => each > compactRevision,
+  );
+  const notes = yield* notesOf(
+    model,
+    revisions.sort((a, b) => a - b),
+  );
+  const entries = numbered.map(({ index, entry: { value, modRevision } }) => {
+    const { wallMs = 0, principal = '' } = notes.get(modRevision) ?? {};
+    return { index, value, wallMs, principal };
   });
+  return { type: 'journal', entries, last, more: next !== null, revision };
+}
+
+/** Finds entries from a key on. */
+function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<Found> {
+  for (let from = first; ; ) {
+    const page = yield* scanState(model, {
+      ...PLAIN_SCAN,
+      from,
+      to: Buffer.from(prefix + JOURNAL_END),
+      limit,
+    });
+    const numbered = page.entries.flatMap((entry) => {
+      const index = journalIndex(prefix, Buffer.from(entry.key).toString('utf8'));
+      return index === null ? [] : [{ index, entry }];
+    });
+    // Somebody may have put other keys there.
+    if (numbered.length > 0 || page.next === null) return { ...page, numbered };
+    from = page.next;
+  }
+}
+
+/** Finds who made these revisions, which ascend, and when. */
+function* notesOf(
+  model: StateModel,
+  revisions: readonly Revision[],
+): Steps<ReadonlyMap<Revision, RevisionNote>> {
+  const notes = new Map<Revision, RevisionNote>();
+  let wanted = 0;
+  const next = (): Revision => revisions[wanted] ?? Number.POSITIVE_INFINITY;
+  for (const [at, first] of revisions.entries()) {
+    if (at < wanted) continue;
+    wanted = at;
+    yield* new RevisionParts(model, first).read(({ revision, note }) => {
+      while (next() < revision) wanted += 1;
+      if (next() === revision) {
+        notes.set(revision, note);
+        wanted += 1;
+      }
+      return next() - Math.max(revision, first) < NEAR;
+    });
+  }
+  return notes;
 }

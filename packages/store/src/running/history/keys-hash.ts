@@ -4,13 +4,13 @@
  * of that time are read page by page, without their values.
  */
 import { KvdError, type Revision, type ScanRequest } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
-import type { StateModel } from '../apply/model.js';
-import { compareText, keyBytes } from '../../bytes/bytes.js';
+import { keyBytes } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
-import type { OrderedStore } from '../../database/ordered-store.js';
+import type { Steps } from '../../steps.js';
+import type { StateModel } from '../apply/model.js';
+import { PLAIN_SCAN } from '../state/key-range.js';
 import { hashA, hashB } from '../state/kv-record.js';
-import { refusalOf } from './refusal.js';
+import type { Found } from './scan-stream.js';
 import { findRecords } from './scan.js';
 
 export interface KeysHashQuery {
@@ -28,48 +28,20 @@ export interface KeysHash {
 }
 
 const ALL = { from: '', to: '' };
-const EVERYTHING = {
-  type: 'scan',
-  timeoutMs: 0,
-  consistency: 'stale',
-  to: new Uint8Array(0),
-  limit: 0,
-  reverse: false,
-  keysOnly: true,
-  countOnly: true,
-} as const;
 
-/** Errors: KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read, and those of the disk. */
-export function hashKeys(
-  store: OrderedStore,
-  model: StateModel,
-  { revision: asked, isWanted }: KeysHashQuery,
-  done: Done<KeysHash>,
-): void {
+/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read, and errors of the disk */
+export function* hashKeys(model: StateModel, { revision: asked, isWanted }: KeysHashQuery): Steps<KeysHash> {
   const revision = asked ?? model.revision;
-  const end = (error: Error | null, { hash }: { readonly hash: Hash64 }): void => {
-    done(error, { hash: hash.toString(), revision, compactRevision: model.compactRevisionOf(ALL) });
-  };
-  const refused = refusalOf(model, revision, ALL);
-  const { hash: present, hashes } = model.space;
-  const known = revision === model.revision ? present.clone() : hashes.at(revision);
-  const sum = { hash: known ?? new Hash64() };
-  if (refused !== null || known !== undefined || revision === 0) {
-    store.defer(() => end(refused, sum));
-    return;
+  model.checkRevision(revision, ALL);
+  const known = revision === model.revision ? model.space.hash : model.space.hashes.at(revision);
+  const hash = known ?? new Hash64();
+  for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
+    if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'the hash was not ready in time');
+    const request: ScanRequest = { ...PLAIN_SCAN, from: keyBytes(from), keysOnly: true, countOnly: true };
+    const { items, end }: Found = yield* model.asOf(revision, ALL, findRecords(model, request, revision));
+    for (const [key, record] of items)
+      if (end === null || key < end) hash.addHalves(hashA(record), hashB(record));
+    from = end;
   }
-  const readFrom = (from: string): void => {
-    if (!isWanted()) return end(new KvdError('KVD_TIMEOUT', 'the hash was not ready in time'), sum);
-    const request: ScanRequest = { ...EVERYTHING, from: keyBytes(from), revision };
-    findRecords(store, model, request, (error, { items, end: next }) => {
-      // If the revision was compacted meanwhile, that explains other errors.
-      const failure = refusalOf(model, revision, ALL) ?? error;
-      if (failure !== null) return end(failure, sum);
-      for (const [key, record] of items)
-        if (next === null || compareText(key, next) < 0) sum.hash.addHalves(hashA(record), hashB(record));
-      if (next === null) end(null, sum);
-      else readFrom(next);
-    });
-  };
-  readFrom('');
+  return { hash: hash.toString(), revision, compactRevision: model.compactRevisionOf(ALL) };
 }

@@ -6,79 +6,69 @@
  * goes first. When it gets long the second is tried, and given up if it is long as well.
  */
 import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
-import { ChangedSince } from './changed-since.js';
-import type { HistoryBuffer } from './history-buffer.js';
+import { keyBytes } from '../../bytes/bytes.js';
+import { MergedReader } from '../../database/merged-reader.js';
+import type { Pair } from '../../database/ordered-store.js';
+import type { Steps } from '../../steps.js';
+import type { StateModel } from '../apply/model.js';
+import { isIn, textRangeOf } from '../state/key-range.js';
+import type { KvRecord } from '../state/kv-record.js';
+import { PREFIX_BYTES } from '../state/state-records.js';
 import {
   decodeVersion,
   keyOfVersion,
+  opened,
   orderOffset,
   revisionOfVersion,
   supersededBy,
 } from './history-records.js';
-import { isIn } from '../state/key-range.js';
-import type { KvRecord } from '../state/kv-record.js';
-import { MergedReader } from '../../database/merged-reader.js';
-import type { OrderedStore, Pair } from '../../database/ordered-store.js';
+import { type Changed, changedSince, RevisionParts } from './revision-parts.js';
 import {
   bytesOf,
   compareKeys,
   type Decode,
-  inOrder,
+  type Found,
   type Item,
   pageCountMax,
   type ScanSource,
   ScanStream,
-  textRangeOf,
 } from './scan-stream.js';
-import { unseal } from '../../bytes/sealed.js';
-import { PREFIX_BYTES } from '../state/state-records.js';
-import type { VersionSpans } from './version-spans.js';
 
 /** Earlier versions that are read at least before the second way is tried. */
 const READS_MIN = 1024;
 /** With more changes than this the second way is given up: their versions are looked up in one turn. */
 const CHANGES_MAX = 4096;
 
-export interface PastParts {
-  readonly store: OrderedStore;
-  readonly generation: number;
-  readonly spans: VersionSpans;
-  readonly history: HistoryBuffer;
-  /** The present revision. */
-  readonly revision: Revision;
-}
-
 export class PastVersions implements ScanSource {
   private readonly versions: ScanStream;
-  private readonly changes: ChangedSince;
+  private readonly changes: RevisionParts;
   private readonly patience: number;
   private hasTriedChanges = false;
   /** The result of the second way, if it was short. */
-  private short: { readonly items: readonly Item[]; readonly end: string | null } | null = null;
+  private short: Found | null = null;
 
   constructor(
-    { store, generation, spans, history, revision: present }: PastParts,
+    private readonly model: StateModel,
     private readonly request: ScanRequest,
-    revision: Revision,
+    private readonly revision: Revision,
   ) {
+    const { store, generation, spans, space, revision: present } = model;
     const range = textRangeOf(request);
     const { reverse } = request;
     const memory = new Map<string, KvRecord>();
-    for (const [key, { record }] of history.versionsAt(revision, (key) => isIn(key, range)))
+    for (const [key, { record }] of space.history.versionsAt(revision, (key) => isIn(key, range)))
       memory.set(key, record);
     const ranges = spans.rangesOf(generation, range, revision, present);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, placeOf, reverse);
-    const decode: Decode = ([diskKey, sealed]) => {
-      const logical = diskKey.subarray(PREFIX_BYTES);
-      const { body } = unseal(logical, sealed);
+    const decode: Decode = (pair) => {
+      const [logical, body] = opened(pair);
       const valid = revisionOfVersion(logical) <= revision && revision < supersededBy(body);
       return { key: keyOfVersion(logical), record: valid ? decodeVersion(logical, body).record : null };
     };
-    const overlay = inOrder(request, memory);
+    const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
-    this.changes = new ChangedSince(store, generation, spans, history, range, revision);
+    this.changes = new RevisionParts(model, revision + 1);
     this.patience = Math.max(READS_MIN, present - revision);
   }
 
@@ -94,28 +84,16 @@ export class PastVersions implements ScanSource {
     return this.short === null ? this.versions.end : this.short.end;
   }
 
-  readOn(done: Done<void>): void {
-    this.versions.readOn((error) => {
-      if (error !== null || this.isDone || this.hasTriedChanges || this.versions.read <= this.patience)
-        return done(error, undefined);
-      this.hasTriedChanges = true;
-      this.changes.read(CHANGES_MAX, (failure, changed) => {
-        if (failure !== null || changed === null) return done(failure, undefined);
-        try {
-          this.short = this.first(changed);
-        } catch (thrown) {
-          return done(thrown as Error, undefined);
-        }
-        done(null, undefined);
-      });
-    });
+  *readOn(): Steps {
+    yield* this.versions.readOn();
+    if (this.isDone || this.hasTriedChanges || this.versions.read <= this.patience) return;
+    this.hasTriedChanges = true;
+    const changed = yield* changedSince(this.changes, this.revision, textRangeOf(this.request), CHANGES_MAX);
+    this.short = changed && this.first(changed);
   }
 
-  finish(end: string | null, done: Done<readonly Item[]>): void {
-    this.changes.close();
-    if (this.short === null) return this.versions.finish(end, done);
-    this.versions.close();
-    done(null, this.short.items);
+  *finish(end: string | null): Steps<readonly Item[]> {
+    return this.short?.items ?? (yield* this.versions.finish(end));
   }
 
   close(): void {
@@ -124,16 +102,16 @@ export class PastVersions implements ScanSource {
   }
 
   /** The first of the changed keys, as many as fit into a page. */
-  private first(changed: readonly string[]): {
-    readonly items: readonly Item[];
-    readonly end: string | null;
-  } {
+  private first(changed: ReadonlyMap<string, Changed>): Found {
     const { request } = this;
+    const { space, spans, onDisk } = this.model;
     const items: Item[] = [];
     let bytes = 0;
-    for (const key of changed.toSorted((a, b) => compareKeys(request, a, b))) {
+    for (const [key, { before, by }] of [...changed].sort(([a], [b]) => compareKeys(request, a, b))) {
+      if (before === 0) continue;
       if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };
-      const record = this.changes.recordOf(key);
+      const version = space.history.versionOf(key, before) ?? spans.find(onDisk, key, before, by);
+      const record = space.withValue(keyBytes(key), version.record);
       items.push([key, record]);
       bytes += bytesOf(key, record, request);
     }

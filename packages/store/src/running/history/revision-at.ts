@@ -1,9 +1,9 @@
 /** Finds the last revision up to a time. */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { Moment } from '@kvd/replica';
-import type { StateModel } from '../apply/model.js';
 import { asPromise } from '../../as-promise.js';
-import type { OrderedStore } from '../../database/ordered-store.js';
+import { run } from '../../steps.js';
+import type { StateModel } from '../apply/model.js';
 import type { Stamp } from '../time/reckoning.js';
 import { searchByTime, timeText, uncertainText } from '../time/time-search.js';
 import { RevisionParts } from './revision-parts.js';
@@ -27,25 +27,21 @@ interface RevisionStamp extends Stamp {
  *   the time is in the future
  */
 export async function revisionAt(
-  store: OrderedStore,
   model: StateModel,
   { atMs, nowMs }: Pick<RevisionAtRequest, 'atMs' | 'nowMs'>,
   { clusterMs, wallMs }: Moment,
 ): Promise<RevisionAt> {
-  const { generation, space, compactRevision, revision: newest } = model;
+  const { store, compactRevision, revision: newest } = model;
   const present = { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > present.wallMs + AHEAD_MS)
     throw bad(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
   /** The stamps from a revision on, until `take` returns false. */
-  const read = async (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
-    const parts = new RevisionParts(store, generation, space.history, { revision: from, index: 0 });
-    await asPromise<void>((done) =>
-      parts.read(
-        ({ revision, note }) =>
-          revision < from || take({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
-        done,
-      ),
+  const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
+    const steps = new RevisionParts(model, from).read(
+      ({ revision, note }) =>
+        revision < from || take({ revision, clusterMs: note.clusterMs ?? 0, wallMs: note.wallMs }),
     );
+    return asPromise((done) => run(store, steps, done));
   };
   const each = Math.max(SAMPLED_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
   const begin = (part: number): Revision => compactRevision + 1 + part * each;

@@ -1,87 +1,117 @@
 /**
- * Reads what revisions did, from a place in the history on: first from the disk, then from memory, both as
- * they were when the reader was made. The first parts may lie before the place. Parts that were being flushed
- * may come twice, so callers must look at the revisions.
+ * Reads what revisions did, from the disk and from memory, both as they were when the reading began. Parts that were
+ * being flushed may come twice, so callers must look at the revisions.
  */
-import type { HistoryPosition } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
-import { unseal } from '../../bytes/sealed.js';
-import type { OrderedStore, Pair, RangeReader } from '../../database/ordered-store.js';
-import { KIND_REVISION, PREFIX_BYTES, stateKey } from '../state/state-records.js';
-import type { HistoryBuffer } from './history-buffer.js';
-import { decodeRevisions, type RevisionPart, revisionKey } from './history-records.js';
+import type { HistoryPosition, Revision } from '@kvd/protocol';
+import type { Pair, RangeReader } from '../../database/ordered-store.js';
+import { nextPairs, type Steps } from '../../steps.js';
+import type { StateModel } from '../apply/model.js';
+import { isIn, type TextRange } from '../state/key-range.js';
+import { KIND_REVISION, kindRange, stateKey } from '../state/state-records.js';
+import { decodeRevisions, opened, revisionKey, type RevisionPart } from './history-records.js';
 
 const DISK_PAGE = 128;
+/** The most records that are read at once backwards. Each has up to 128 parts, and all are decoded in one turn. */
+const BACK_PAGE_MAX = 16;
 
 /** Returns false to stop. May throw. */
 type Visit = (part: RevisionPart) => boolean;
 
+const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...opened(pair));
+
+/** Reads from a place in the history on. The first parts may lie before the place. */
 export class RevisionParts {
   /** Reads the last record that begins at or before the place. */
   private readonly first: RangeReader;
   private readonly rest: RangeReader;
   private readonly memory: readonly (() => readonly RevisionPart[])[];
 
-  constructor(store: OrderedStore, generation: number, history: HistoryBuffer, start: HistoryPosition) {
-    const split = stateKey(generation, revisionKey(start.revision, start.index + 1));
+  constructor({ store, generation, space }: StateModel, revision: Revision, index = 0) {
+    const split = stateKey(generation, revisionKey(revision, index + 1));
+    const all = kindRange(generation, KIND_REVISION, KIND_REVISION);
     // A flush may end in another thread between any two of these lines, and moves records from memory to the
     // disk. So the later part of the history is opened first, and memory last: a record that one reader
     // misses is seen by the next. In the other order, the record of the place itself could be missed by both.
-    this.rest = store.range({ gte: split, lt: stateKey(generation, Buffer.of(KIND_REVISION + 1)) });
-    this.first = store.range({ gte: stateKey(generation, revisionKey(0)), lt: split, reverse: true });
-    this.memory = history.revisionsFrom(start.revision);
+    this.rest = store.range({ ...all, gte: split });
+    this.first = store.range({ ...all, lt: split, reverse: true });
+    this.memory = space.history.revisionsFrom(revision);
   }
 
-  /** May be called once. An error that `visit` throws ends the reading. */
-  read(visit: Visit, done: Done<void>): void {
-    this.first.next(1, (error, pairs) => {
-      this.first.close();
-      if (this.visitAll(error, pairs, visit, done)) this.readRest(visit, done);
-    });
+  /** May be called once. */
+  *read(visit: Visit): Steps {
+    try {
+      let pairs = yield* nextPairs(this.first, 1);
+      do {
+        if (!pairs.every((pair) => partsIn(pair).every(visit))) return;
+        pairs = yield* nextPairs(this.rest, DISK_PAGE);
+      } while (pairs.length > 0);
+      this.memory.every((parts) => parts().every(visit));
+    } finally {
+      this.close();
+    }
   }
 
   close(): void {
     this.first.close();
     this.rest.close();
   }
+}
 
-  private readRest(visit: Visit, done: Done<void>): void {
-    this.rest.next(DISK_PAGE, (error, pairs) => {
-      if (!this.visitAll(error, pairs, visit, done)) return;
-      if (pairs.length > 0) return this.readRest(visit, done);
-      this.rest.close();
-      try {
-        this.visitMemory(visit);
-      } catch (thrown) {
-        return done(thrown as Error, undefined);
-      }
-      done(null, undefined);
-    });
-  }
-
-  private visitMemory(visit: Visit): void {
-    for (const parts of this.memory) for (const part of parts()) if (!visit(part)) return;
-  }
-
-  /** Returns false if the reading has ended. */
-  private visitAll(error: Error | null, pairs: readonly Pair[], visit: Visit, done: Done<void>): boolean {
-    let failure = error;
-    try {
-      if (failure === null && visitPairs(pairs, visit)) return true;
-    } catch (thrown) {
-      failure = thrown as Error;
+/** Reads backwards from an event. Returns true if there was nothing more. */
+export function* readPartsBefore(
+  { store, generation, space }: StateModel,
+  before: HistoryPosition,
+  visit: Visit,
+): Steps<boolean> {
+  const visitAll = (parts: readonly RevisionPart[]): boolean => parts.toReversed().every(visit);
+  const memory = space.history.revisionsBefore(before);
+  const disk = store.range({
+    gte: stateKey(generation, revisionKey(0)),
+    lt: stateKey(generation, revisionKey(before.revision, before.index)),
+    reverse: true,
+  });
+  try {
+    let pairs = yield* nextPairs(disk, 1);
+    if (!memory.every((parts) => visitAll(parts()))) return false;
+    for (let size = 2; pairs.length > 0; size = Math.min(2 * size, BACK_PAGE_MAX)) {
+      if (!pairs.every((pair) => visitAll(partsIn(pair)))) return false;
+      pairs = yield* nextPairs(disk, size);
     }
-    this.rest.close();
-    done(failure, undefined);
-    return false;
+    return true;
+  } finally {
+    disk.close();
   }
 }
 
-/** Returns false if the visitor has seen enough. */
-function visitPairs(pairs: readonly Pair[], visit: Visit): boolean {
-  for (const [diskKey, sealed] of pairs) {
-    const logical = diskKey.subarray(PREFIX_BYTES);
-    for (const part of decodeRevisions(logical, unseal(logical, sealed).body)) if (!visit(part)) return false;
-  }
-  return true;
+/** A key that has changed after some revision. */
+export interface Changed {
+  /** The revision of the version that it had then; 0: it was absent. */
+  readonly before: Revision;
+  /** The revision that superseded that version. */
+  readonly by: Revision;
+  /** Does it exist now? */
+  readonly exists: boolean;
+}
+
+/**
+ * Finds the keys of a range that changed after a revision, in `parts`, which begin there. The first change of a key
+ * names the version before it. Null: there were more than `changesMax` changes of any keys.
+ */
+export function* changedSince(
+  parts: RevisionParts,
+  since: Revision,
+  range: TextRange,
+  changesMax: number,
+): Steps<ReadonlyMap<string, Changed> | null> {
+  const keys = new Map<string, Changed>();
+  let changes = 0;
+  yield* parts.read(({ revision, events }) => {
+    if (revision <= since) return true;
+    changes += events.length;
+    if (changes > changesMax) return false;
+    for (const { key, before, kind } of events)
+      if (isIn(key, range)) keys.set(key, { before, by: revision, ...keys.get(key), exists: kind === 'put' });
+    return true;
+  });
+  return changes > changesMax ? null : keys;
 }

@@ -3,11 +3,10 @@
  * knows of the same keys. It is read in pieces until it has all that fits into a page.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
-import { compareText, keyBytes, keyText } from '../../bytes/bytes.js';
-import type { TextRange } from '../state/key-range.js';
-import { isStub, type KvRecord, sizeOf } from '../state/kv-record.js';
+import { compareText, keyBytes } from '../../bytes/bytes.js';
 import type { Pair, RangeReader } from '../../database/ordered-store.js';
+import { nextPairs, type Steps } from '../../steps.js';
+import { isStub, type KvRecord, sizeOf } from '../state/kv-record.js';
 import { completeAll } from '../state/values-apart.js';
 
 /** The most keys that one page of a count covers. */
@@ -26,6 +25,15 @@ const SIEVED_DISK_PAGE = 1024;
 
 export type Item = readonly [key: string, record: KvRecord];
 
+export interface Found {
+  /** The items in any order. Some may lie behind `end`. */
+  readonly items: readonly Item[];
+  /** Where the next page begins; null: nothing is left. */
+  readonly end: string | null;
+  /** How many records a sieve has kept out. */
+  readonly leftOut?: number;
+}
+
 export interface ScanSource {
   /** The key that was read last. All items before it are found. Null before the first read. */
   readonly place: string | null;
@@ -34,9 +42,9 @@ export interface ScanSource {
   /** The first key that did not fit into the page. Null if all did. */
   readonly end: string | null;
   /** Reads the next piece. */
-  readOn(done: Done<void>): void;
-  /** Returns the items before `end` with their values, and closes the source. */
-  finish(end: string | null, done: Done<readonly Item[]>): void;
+  readOn(): Steps;
+  /** Returns the items before `end` with their values. */
+  finish(end: string | null): Steps<readonly Item[]>;
   close(): void;
 }
 
@@ -80,37 +88,21 @@ export class ScanStream implements ScanSource {
     this.parts.reader.close();
   }
 
-  readOn(done: Done<void>): void {
+  *readOn(): Steps {
     const missing = this.countMax - this.items.length + 1;
     const isSieved = this.parts.mayMatch !== undefined;
     const wanted = isSieved ? SIEVED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
-    this.parts.reader.next(wanted, (error, pairs) => {
-      if (error !== null) return done(error, undefined);
-      try {
-        this.takeAll(pairs);
-      } catch (thrown) {
-        return done(thrown instanceof Error ? thrown : new Error(String(thrown)), undefined);
-      }
-      done(null, undefined);
-    });
+    this.takeAll(yield* nextPairs(this.parts.reader, wanted));
   }
 
-  finish(end: string | null, done: Done<readonly Item[]>): void {
+  *finish(end: string | null): Steps<readonly Item[]> {
     const isBefore = ([key]: Item): boolean => end === null || compareKeys(this.request, key, end) < 0;
     const items = this.items.filter(isBefore);
     const { countOnly, keysOnly } = this.request;
-    if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) {
-      this.close();
-      return done(null, items);
-    }
+    if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) return items;
     const records = items.map(([key, record]) => [keyBytes(key), record] as const);
-    completeAll(this.parts.reader, this.parts.generation, records, (error, whole) => {
-      this.close();
-      done(
-        error,
-        whole.map((record, i): Item => [items[i]?.[0] as string, record]),
-      );
-    });
+    const whole = yield* completeAll(this.parts.reader, this.parts.generation, records);
+    return items.map(([key], i) => [key, whole[i] as KvRecord]);
   }
 
   private takeAll(pairs: readonly Pair[]): void {
@@ -174,17 +166,9 @@ export class ScanStream implements ScanSource {
   }
 }
 
-export function textRangeOf(request: ScanRequest): TextRange {
-  return { from: keyText(request.from), to: keyText(request.to) };
-}
-
 /** Compares two keys in the order of the scan. */
 export function compareKeys({ reverse }: ScanRequest, a: string, b: string): number {
   return reverse ? compareText(b, a) : compareText(a, b);
-}
-
-export function inOrder<T>(request: ScanRequest, entries: ReadonlyMap<string, T>): (readonly [string, T])[] {
-  return [...entries].sort(([a], [b]) => compareKeys(request, a, b));
 }
 
 export function pageCountMax({ countOnly, limit }: ScanRequest): number {

@@ -11,124 +11,65 @@ import {
   type ScanRequest,
   type Sieve,
 } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
-import { countPage, isCount } from './count.js';
-import { refusalOf } from './refusal.js';
-import { diskRange } from '../state/key-range.js';
-import { areIn, overlayPage } from '../state/overlay.js';
-import { entryOf, modRevisionOf, valueStart } from '../state/kv-record.js';
+import type { Pair } from '../../database/ordered-store.js';
+import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
-import type { OrderedStore, Pair } from '../../database/ordered-store.js';
-import { type PastParts, PastVersions } from './past-versions.js';
+import { diskRange, textRangeOf } from '../state/key-range.js';
+import { entryOf, modRevisionOf, valueStart } from '../state/kv-record.js';
+import { areIn, overlayPage } from '../state/overlay.js';
+import { checkedPair } from '../state/state-loader.js';
+import { USER_KEY } from '../state/state-records.js';
+import { countPage, isCount } from './count.js';
+import { PastVersions } from './past-versions.js';
 import {
   bytesOf,
   compareKeys,
   type Decode,
+  type Found,
   type Item,
   pageCountMax,
   type ScanSource,
   ScanStream,
-  textRangeOf,
 } from './scan-stream.js';
-import { checkedPair } from '../state/state-loader.js';
-import { USER_KEY } from '../state/state-records.js';
-import type { Layer } from '../state/write-back.js';
 
-/**
- * Scans the state. Errors: KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read, and those of
- * the disk.
- */
-export function scanState(
-  store: OrderedStore,
-  model: StateModel,
-  request: ScanRequest,
-  done: Done<ScanPage>,
-  countedKeys?: number,
-): void {
-  const { revision, space } = model;
-  const range = textRangeOf(request);
-  const refusal = (): Error | null =>
-    request.revision === 0 ? null : refusalOf(model, request.revision, range);
-  const refused = refusal();
-  if (refused !== null) {
-    store.defer(() => done(refused, emptyPage(revision)));
-    return;
-  }
-  const parts = partsOf(store, model);
-  const end: Done<ScanPage> = (error, page) => {
-    // If the revision was compacted during the scan, that explains other errors.
-    done(refusal() ?? error, page);
-  };
-  if (!isCount(request, parts.layers)) return scanPage(parts, request, end);
-  const at = request.revision === 0 ? revision : request.revision;
-  countPage({ ...parts, keys: space.keys, countedKeys }, range, at, (error, counted) => {
-    if (error === null && counted === null) return scanPage(partsOf(store, model), request, end);
-    const { count, next } = counted ?? { count: 0, next: null };
-    end(error, { ...emptyPage(at), count, next: next === null ? null : keyBytes(next) });
-  });
+/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read, and errors of the disk */
+export function scanState(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
+  const page = scanPage(model, request, countedKeys);
+  return request.revision === 0 ? page : model.asOf(request.revision, textRangeOf(request), page);
 }
 
-interface ScanParts extends PastParts {
-  /** Newest first. */
-  readonly layers: readonly Layer[];
+function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
+  const revision = request.revision || model.revision;
+  const counted = isCount(request, model.space.writeBack.layers())
+    ? yield* countPage(model, textRangeOf(request), revision, countedKeys)
+    : null;
+  if (counted === null) return pageOf(yield* findRecords(model, request, revision), request, revision);
+  const { count, next } = counted;
+  return { type: 'page', entries: [], count, next: next === null ? null : keyBytes(next), revision };
 }
 
-function partsOf(store: OrderedStore, { generation, revision, space, spans }: StateModel): ScanParts {
-  const { history, writeBack } = space;
-  return { store, generation, spans, layers: writeBack.layers(), history, revision };
-}
-
-interface Found {
-  /** The items in any order. Some may lie behind `end`. */
-  readonly items: readonly Item[];
-  /** Where the next page begins; null: nothing is left. */
-  readonly end: string | null;
-  /** How many records a sieve has kept out. */
-  readonly leftOut: number;
-}
-
-const NOTHING: Found = { items: [], end: null, leftOut: 0 };
-
-/** `request.revision` 0 means now. Any other revision must be readable. */
-function scanPage(parts: ScanParts, request: ScanRequest, done: Done<ScanPage>): void {
-  const revision = request.revision === 0 ? parts.revision : request.revision;
-  find(parts, request, revision, (error, { items, end, leftOut }) => {
-    if (error !== null) return done(error, emptyPage(revision));
-    const page = pageOf(items, end, request, revision);
-    done(null, { ...page, count: page.count + leftOut });
-  });
-}
-
-/** Finds the records that the next keys had after `request.revision`, which must be readable. */
-export function findRecords(
-  store: OrderedStore,
-  model: StateModel,
-  request: ScanRequest,
-  done: Done<Found>,
-): void {
-  find(partsOf(store, model), request, request.revision, done);
-}
-
-function find(parts: ScanParts, request: ScanRequest, revision: Revision, done: Done<Found>): void {
-  const present = presentStream(parts, request, revision);
+/** Finds the records that the next keys had after `revision`, which must be readable. */
+export function* findRecords(model: StateModel, request: ScanRequest, revision: Revision): Steps<Found> {
+  const present = presentStream(model, request, revision);
   const sources: ScanSource[] = [present];
-  if (revision < parts.revision) sources.push(new PastVersions(parts, request, revision));
-  const fail = (error: Error): void => {
+  try {
+    if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
+    let end: string | null = null;
+    for (
+      let next: ScanSource | undefined = hindmost(sources, end, request);
+      next !== undefined;
+      next = hindmost(sources, end, request)
+    ) {
+      yield* next.readOn();
+      end = firstEnd(sources, request);
+    }
+    let items: Item[] = [];
+    for (const source of sources) items = items.concat(yield* source.finish(end));
+    return { items, end, leftOut: request.sieve === undefined ? 0 : present.leftOut };
+  } finally {
     for (const source of sources) source.close();
-    done(error, NOTHING);
-  };
-  const readOn = (): void => {
-    const end = firstEnd(sources, request);
-    const source = hindmost(sources, end, request);
-    if (source === undefined)
-      return finishAll(sources, end, (error, items) => {
-        if (error !== null) return fail(error);
-        done(null, { items, end, leftOut: request.sieve === undefined ? 0 : present.leftOut });
-      });
-    source.readOn((error) => (error === null ? readOn() : fail(error)));
-  };
-  readOn();
+  }
 }
 
 /**
@@ -155,22 +96,8 @@ function firstEnd(sources: readonly ScanSource[], request: ScanRequest): string 
   return ends.sort((a, b) => compareKeys(request, a, b))[0] ?? null;
 }
 
-function finishAll(sources: readonly ScanSource[], end: string | null, done: Done<readonly Item[]>): void {
-  const found: Item[][] = [];
-  const next = (): void => {
-    const source = sources[found.length];
-    if (source === undefined) return done(null, found.flat());
-    source.finish(end, (error, items) => {
-      if (error !== null) return done(error, []);
-      found.push([...items]);
-      next();
-    });
-  };
-  next();
-}
-
 function presentStream(
-  { store, generation, layers }: ScanParts,
+  { store, generation, space }: StateModel,
   request: ScanRequest,
   revision: Revision,
 ): ScanStream {
@@ -180,7 +107,11 @@ function presentStream(
   const max = pageCountMax(request);
   const inMemory = (key: string, record: Item[1]): boolean =>
     isOldEnough(record) && (sieve === undefined || mayHold(sieve, keyBytes(key), 0, record));
-  const { changed: overlay, deleted, end: rangeEnd } = overlayPage(range, layers, reverse, max, inMemory);
+  const {
+    changed: overlay,
+    deleted,
+    end: rangeEnd,
+  } = overlayPage(range, space.writeBack.layers(), reverse, max, inMemory);
   const read = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
   const reader = store.range({ ...diskRange(generation, { ...range, ...read }), reverse });
   const decode: Decode = (pair) => {
@@ -206,12 +137,7 @@ function mayHold({ inKeys, inValues, finds }: Sieve, key: Buffer, start: number,
 }
 
 /** Merges the items before `end`, as many as fit into a page. */
-function pageOf(
-  items: readonly Item[],
-  end: string | null,
-  request: ScanRequest,
-  revision: Revision,
-): ScanPage {
+function pageOf({ items, end, leftOut = 0 }: Found, request: ScanRequest, revision: Revision): ScanPage {
   const sorted = items.toSorted(([a], [b]) => compareKeys(request, a, b));
   let next = end;
   const entries: Entry[] = [];
@@ -229,11 +155,13 @@ function pageOf(
     bytes += size;
     if (!request.countOnly) entries.push(entryOf(keyBytes(key), record, request.keysOnly));
   }
-  return { type: 'page', entries, count, next: next === null ? null : pageBound(next, request), revision };
-}
-
-function emptyPage(revision: Revision): ScanPage {
-  return { type: 'page', entries: [], count: 0, next: null, revision };
+  return {
+    type: 'page',
+    entries,
+    count: count + leftOut,
+    next: next === null ? null : pageBound(next, request),
+    revision,
+  };
 }
 
 /** Where the next page begins: at the key, or in reverse below its successor. */

@@ -14,6 +14,7 @@
 import type { Revision } from '@kvd/protocol';
 import { unseal } from '../../bytes/sealed.js';
 import type { KeyRange } from '../../database/ordered-store.js';
+import { damaged } from '../../errors.js';
 import type { TextRange } from '../state/key-range.js';
 import type { KvRecord } from '../state/kv-record.js';
 import { stateKey } from '../state/state-records.js';
@@ -54,7 +55,7 @@ export class VersionSpans {
   /**
    * The version that `revision` made of `key`, if a revision from `first` to `last` superseded it. `read`
    * gets a logical key.
-   * @throws StoreError damaged
+   * @throws StoreError damaged: it is missing, or was compacted meanwhile
    */
   find(
     read: (logical: Buffer) => Buffer | undefined,
@@ -62,14 +63,14 @@ export class VersionSpans {
     revision: Revision,
     first: Revision,
     last = first,
-  ): FoundVersion | undefined {
+  ): FoundVersion {
     for (const span of [...this.spansOf(first, last), null]) {
       const logical = versionKey(span, key, revision);
       const sealed = read(logical);
       if (sealed === undefined) continue;
       return { logical, sealed, record: decodeVersion(logical, unseal(logical, sealed).body).record };
     }
-    return undefined;
+    throw damaged(`version ${revision} of a key is missing from the history`);
   }
 
   /**

@@ -10,13 +10,13 @@ import { journalDigits, LEVEL, type ScheduleTime, type TxnOperation } from '@kvd
 import type { Moment } from '@kvd/replica';
 import { type JournalTable, NewNumbers } from '../apply/journals.js';
 import type { Change, KeySpace } from '../apply/key-space.js';
-import type { Taker } from '../apply/taker.js';
+import type { Taker } from '../apply/table.js';
 import { mayBegin, withBegun } from './begin-limit.js';
 import { Draft } from './draft.js';
 import { freeOrder } from './free-order.js';
 import { triesIn } from './job-changes.js';
 import type { QueueIndex } from './queue-index.js';
-import { prefixOf, type QueueTable, queueKeyOf } from './queue-table.js';
+import { prefixOf, queueKeyOf, type QueueTable } from './queue-table.js';
 import { operationsOfTimes } from './schedules.js';
 
 /** How many jobs a revision moves at most, besides those that its commands name. */

@@ -6,20 +6,18 @@ import type { Slot } from '@kvd/paxos';
 import type { Done, SnapshotInstaller } from '@kvd/replica';
 import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
 import { asStoreError, damaged } from '../../errors.js';
+import { closing, failureOf, nextPairs, run, type Steps, wait } from '../../steps.js';
 import { decodeChunk, type SnapshotItem } from './snapshot.js';
-import { StateRecords } from './state-loader.js';
-import { type StateHead, stateKey } from './state-records.js';
+import { StateRecords, type Tables } from './state-loader.js';
+import { generationRanges, type StateHead, stateKey } from './state-records.js';
 
-/** What the installer needs of its owner: `commit` makes the generation the state, `discard` removes it. */
+/** What the installer needs of its owner. `commit` makes the generation the state. */
 export interface InstallTarget {
   readonly store: OrderedStore;
-  commit(head: StateHead, records: StateRecords, done: Done<void>): void;
-  discard(generation: number): void;
+  commit(head: StateHead, tables: Tables, done: Done<void>): void;
 }
 
 export class StateInstaller implements SnapshotInstaller {
-  private readonly target: InstallTarget;
-  private readonly generation: number;
   private readonly records = new StateRecords();
   private head: StateHead | null = null;
   private count = 0;
@@ -28,10 +26,10 @@ export class StateInstaller implements SnapshotInstaller {
   private ended = false;
   private writing = false;
 
-  constructor(target: InstallTarget, generation: number) {
-    this.target = target;
-    this.generation = generation;
-  }
+  constructor(
+    private readonly target: InstallTarget,
+    private readonly generation: number,
+  ) {}
 
   write(chunk: Uint8Array, done: Done<void>): void {
     const { store } = this.target;
@@ -50,41 +48,45 @@ export class StateInstaller implements SnapshotInstaller {
     store.batch(ops, (error) => {
       this.writing = false;
       this.failure ??= error;
-      if (this.ended) this.target.discard(this.generation);
+      if (this.ended) this.discard();
       done(error, undefined);
     });
   }
 
   finish(slot: Slot, done: Done<void>): void {
-    const fail = (error: Error): void => {
-      this.abort();
-      this.target.store.defer(() => done(error, undefined));
-    };
-    if (this.failure !== null) return fail(this.failure);
-    if (this.ended) return fail(damaged('the installation has ended'));
-    const { head } = this;
-    if (head === null || !this.through) return fail(damaged('the snapshot is cut short'));
-    if (head.appliedThrough !== slot) {
-      return fail(damaged(`the snapshot is of slot ${head.appliedThrough}, not ${slot}`));
-    }
+    run(this.target.store, this.commit(slot), done);
+  }
+
+  private *commit(slot: Slot): Steps {
+    const { head, records, generation } = this;
     try {
-      this.records.check(head);
-      this.records.finish();
+      if (this.failure !== null) throw this.failure;
+      if (this.ended) throw damaged('the installation has ended');
+      if (head === null || !this.through) throw damaged('the snapshot is cut short');
+      if (head.appliedThrough !== slot)
+        throw damaged(`the snapshot is of slot ${head.appliedThrough}, not ${slot}`);
+      records.check(head);
+      records.finish();
     } catch (error) {
-      return fail(asStoreError(error));
+      this.abort();
+      throw error;
     }
     this.ended = true;
-    this.target.commit({ ...head, generation: this.generation }, this.records, (error) => {
-      if (error !== null) this.target.discard(this.generation);
-      done(error, undefined);
-    });
+    const failure = yield* failureOf((done) => this.target.commit({ ...head, generation }, records, done));
+    if (failure === null) return;
+    this.discard();
+    throw failure;
   }
 
   abort(): void {
     if (this.ended) return;
     this.ended = true;
     // A write under way would add records after the removal. Its callback removes them.
-    if (!this.writing) this.target.discard(this.generation);
+    if (!this.writing) this.discard();
+  }
+
+  private discard(): void {
+    discardGenerations(this.target.store, this.generation, this.generation);
   }
 
   private take(item: SnapshotItem, ops: StoreOp[]): void {
@@ -107,4 +109,27 @@ export class StateInstaller implements SnapshotInstaller {
         return;
     }
   }
+}
+
+/** Number of records deleted at a time. */
+const PAGE_RECORDS = 512;
+
+/**
+ * Deletes generations in the background: those that an install has replaced, and those of installs that ended early. If
+ * that fails, the next open tries again.
+ */
+export function discardGenerations(store: OrderedStore, from: number, through: number): void {
+  if (through < from) return;
+  const reader = store.range(...generationRanges(from, through));
+  function* deleteAll(): Steps {
+    for (;;) {
+      const pairs = yield* nextPairs(reader, PAGE_RECORDS);
+      if (pairs.length === 0) return;
+      const ops = pairs.map(([key, record]) => ({ key, value: null, freed: record.length }));
+      yield* wait((done) => store.batch(ops, done));
+    }
+  }
+  run(store, closing([reader], deleteAll()), (error) => {
+    if (error === null) store.sweep();
+  });
 }

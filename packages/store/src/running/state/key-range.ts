@@ -1,5 +1,6 @@
 /** Ranges of user keys, in memory and on disk. */
 import type { ScanRequest } from '@kvd/protocol';
+import { keyText } from '../../bytes/bytes.js';
 import type { KeyRange } from '../../database/ordered-store.js';
 import { generationPrefix, KIND_KEY, kvKey } from './state-records.js';
 
@@ -7,6 +8,10 @@ import { generationPrefix, KIND_KEY, kvKey } from './state-records.js';
 export interface TextRange {
   readonly from: string;
   readonly to: string;
+}
+
+export function textRangeOf({ from, to }: Pick<ScanRequest, 'from' | 'to'>): TextRange {
+  return { from: keyText(from), to: keyText(to) };
 }
 
 export function isIn(key: string, { from, to }: TextRange): boolean {

@@ -13,13 +13,13 @@ import {
   type Entry,
   type GetRequest,
   type HistoryPage,
-  KvdError,
   type JobsPage,
   type JobsRequest,
   type JournalPage,
   type JournalRequest,
   type JournalsPage,
   type JournalsRequest,
+  KvdError,
   type LeaseId,
   type LeasesPage,
   type LeasesRequest,
@@ -47,48 +47,49 @@ import type {
   Surplus,
   TakenRevision,
 } from '@kvd/replica';
-import { decode, mayHoldRanges, rangesOf } from '../apply/batches.js';
-import { StateModel } from '../apply/model.js';
-import { journalsPage } from '../apply/journals-page.js';
-import { Preparation } from '../apply/preparation.js';
-import type { RightsTable } from '../apply/rights.js';
 import { keyText } from '../../bytes/bytes.js';
 import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
 import { SerialQueue } from '../../database/serial-queue.js';
 import { asStoreError, StoreError } from '../../errors.js';
+import { failureOf, run, runInTurn, type Steps, wait } from '../../steps.js';
+import { readsRanges } from '../apply/batches.js';
+import { journalsPage } from '../apply/journals.js';
+import { StateModel } from '../apply/model.js';
+import { Preparation } from '../apply/preparation.js';
+import type { RightsTable } from '../apply/rights.js';
 import { compactPage, programsThrough } from '../history/compactor.js';
+import { PageBack } from '../history/history-back.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
-import { historyPageBack } from '../history/history-back.js';
-import { entryAt, historyPage, NEAR_EVENTS } from '../history/history-reader.js';
-import { scanState } from '../history/scan.js';
-import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
+import { entryAt, PageForward } from '../history/history-reader.js';
 import { journalPage } from '../history/journal-page.js';
+import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
 import { NO_REVISION, revisionAt } from '../history/revision-at.js';
-import { loadQueues } from '../queues/load-queues.js';
+import { scanState } from '../history/scan.js';
 import { jobsPage } from '../queues/jobs-page.js';
+import { loadQueues } from '../queues/load-queues.js';
+import type { QueueTable } from '../queues/queue-table.js';
 import { type FrozenState, inPages, operationsOf } from './frozen-state.js';
-import { discardGenerations } from './generations.js';
-import { type InstallTarget, StateInstaller } from './installer.js';
+import { discardGenerations, type InstallTarget, StateInstaller } from './installer.js';
+import { textRangeOf } from './key-range.js';
 import { entryOf } from './kv-record.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
 import { type SnapshotExtent, StateSnapshot } from './snapshot.js';
-import { type LoadedState, loadState, type StateRecords, scrubState } from './state-loader.js';
+import { type LoadedState, scrubState, stateOn, type Tables } from './state-loader.js';
 import {
   flushKey,
   MARKERS_KEPT,
   type Retention,
-  STATE_HEAD_KEY,
-  type StateHead,
   sealFlush,
   sealStateHead,
+  STATE_HEAD_KEY,
+  type StateHead,
 } from './state-records.js';
 
 const REPLACED = 'the state was replaced during the read, which must begin again';
 
 export class KvState implements StateMachine {
   durableThrough: Slot;
-  private readonly store: OrderedStore;
-  private readonly options: KvStateOptions;
+
   private readonly queue = new SerialQueue();
   private readonly preparation = new Preparation();
   private model: StateModel;
@@ -109,9 +110,11 @@ export class KvState implements StateMachine {
   /** Increased when the whole state is replaced. An install that began before is void. */
   private epoch = 0;
 
-  constructor(store: OrderedStore, loaded: LoadedState, options: KvStateOptions = DEFAULT_STATE_OPTIONS) {
-    this.store = store;
-    this.options = options;
+  constructor(
+    private readonly store: OrderedStore,
+    loaded: LoadedState,
+    private readonly options: KvStateOptions = DEFAULT_STATE_OPTIONS,
+  ) {
     this.model = new StateModel(store, loaded, options);
     this.flush = loaded.flush;
     this.lastGeneration = loaded.lastGeneration;
@@ -124,8 +127,8 @@ export class KvState implements StateMachine {
     return this.model.compactRevision;
   }
 
-  compactRevisionOf({ from, to }: { readonly from: Uint8Array; readonly to: Uint8Array }): Revision {
-    return this.model.compactRevisionOf({ from: keyText(from), to: keyText(to) });
+  compactRevisionOf(range: Pick<ScanRequest, 'from' | 'to'>): Revision {
+    return this.model.compactRevisionOf(textRangeOf(range));
   }
 
   get marks(): HistoryMarks {
@@ -178,9 +181,9 @@ export class KvState implements StateMachine {
   }
 
   get dirtyKeys(): number {
-    const { space, sessions, idempotency, leases, rights, journals } = this.model;
+    const { space, tables } = this.model;
     let size = Math.max(space.writeBack.dirtyKeys, space.history.size);
-    for (const { dirtySize } of [sessions, idempotency, leases, rights, journals]) size += dirtySize;
+    for (const { dirtySize } of tables.all) size += dirtySize;
     return size;
   }
 
@@ -189,15 +192,15 @@ export class KvState implements StateMachine {
   }
 
   prepare(value: Value, done: Done<void>): boolean {
-    return this.preparation.prepare(this.store, this.model, value, done);
+    return this.preparation.prepare(this.model, value, done);
   }
 
   readsRanges(command: Uint8Array): boolean {
-    return mayHoldRanges(command) && rangesOf(decode(command)).length > 0;
+    return readsRanges(command);
   }
 
   foresee(command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
-    this.preparation.foresee(this.store, this.model, command, done);
+    this.preparation.foresee(this.model, command, done);
   }
 
   /** @param lastRevision leaves out the commands after the one that made this revision. Replicas never do. */
@@ -221,35 +224,33 @@ export class KvState implements StateMachine {
   }
 
   getAt({ key, revision }: GetRequest, done: Done<Entry | null>): void {
-    entryAt(this.store, this.model, key, revision, this.ofThisState(done));
+    this.read(entryAt(this.model, key, revision), done);
   }
 
   scan(request: ScanRequest, done: Done<ScanPage>): void {
-    scanState(this.store, this.model, request, this.ofThisState(done), this.options.countedKeys);
+    this.read(scanState(this.model, request, this.options.countedKeys), done);
   }
 
   /** Hashes all keys with their values. */
   hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
     const { epoch } = this;
-    hashKeys(this.store, this.model, query, (error, found) => {
+    run(this.store, hashKeys(this.model, query), (error, found) => {
       // If the state was replaced during the read, the hash may cover a part of each.
       done(epoch === this.epoch ? error : new KvdError('KVD_UNAVAILABLE', REPLACED), found);
     });
   }
 
   history(query: HistoryQuery, done: Done<HistoryPage>): void {
-    const { nearEvents = NEAR_EVENTS } = this.options;
-    historyPage(this.store, this.model, query, nearEvents, this.ofThisState(done));
+    this.read(new PageForward(this.model, query).read(this.options.nearEvents), done);
   }
 
   historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
-    const { nearEvents = NEAR_EVENTS } = this.options;
-    historyPageBack(this.store, this.model, query, nearEvents, this.ofThisState(done));
+    this.read(new PageBack(this.model, query).read(this.options.nearEvents), done);
   }
 
   revisionAt(request: RevisionAtRequest, now: Moment, done: Done<RevisionAt>): void {
     const { epoch } = this;
-    revisionAt(this.store, this.model, request, now).then(
+    revisionAt(this.model, request, now).then(
       (found) => done(epoch === this.epoch ? null : new KvdError('KVD_UNAVAILABLE', REPLACED), found),
       (error: Error) => this.ofThisState(done)(error, NO_REVISION),
     );
@@ -260,7 +261,7 @@ export class KvState implements StateMachine {
   }
 
   journal(request: JournalRequest, done: Done<JournalPage>): void {
-    journalPage(this.store, this.model, request, this.ofThisState(done));
+    this.read(journalPage(this.model, request), done);
   }
 
   journals(request: JournalsRequest): JournalsPage {
@@ -328,64 +329,45 @@ export class KvState implements StateMachine {
       const layer = space.writeBack.freeze();
       this.preparation.onFreeze(space.writeBack.active);
       const history = space.history.freeze();
-      const number = this.flush + 1;
-      const tables = [
-        this.model.idempotency.takeChanges(number),
-        this.model.sessions.takeChanges(number),
-        this.model.leases.takeChanges(number),
-        this.model.rights.takeChanges(number),
-        this.model.journals.takeChanges(number),
-      ];
+      const tables = this.model.tables.all.map((table) => table.takeChanges(this.flush + 1));
       this.frozen = { head, layer, history, tables };
     }
     return this.frozen?.head.appliedThrough ?? this.durableThrough;
   }
 
   writeFrozen(done: Done<void>): void {
-    this.queue.run((release) => {
-      this.flushFrozen((error) => {
-        release();
-        if (error === null) this.compactMore();
-        done(error, undefined);
-      });
+    this.inTurn(this.flushFrozen(), (error) => {
+      if (error === null) this.compactMore();
+      done(error, undefined);
     });
   }
 
   openSnapshot(done: Done<SnapshotReader>): void {
-    this.openDurable('all', (error, snapshot) => done(error, snapshot ?? NO_SNAPSHOT));
+    this.openDurable('all', done);
   }
 
   /** Flushes the state and opens a reader of it. For a state without a log, as in a recovery. */
   openFlushed(extent: SnapshotExtent, done: Done<SnapshotReader>): void {
-    this.queue.run((release) => {
-      const open = (): void => {
-        release();
-        try {
-          done(null, new StateSnapshot(this.store, extent));
-        } catch (error) {
-          done(asStoreError(error), NO_SNAPSHOT);
-        }
-      };
-      this.flushFrozen((error) => {
-        if (error === null && this.appliedThrough === this.durableThrough) return open();
-        if (error === null) this.freeze();
-        this.flushFrozen((failure) => {
-          if (failure === null) return open();
-          release();
-          done(failure, NO_SNAPSHOT);
-        });
-      });
-    });
+    this.inTurn(this.flushedSnapshot(extent), done);
+  }
+
+  private *flushedSnapshot(extent: SnapshotExtent): Steps<StateSnapshot> {
+    yield* this.flushFrozen();
+    if (this.appliedThrough !== this.durableThrough) {
+      this.freeze();
+      yield* this.flushFrozen();
+    }
+    return new StateSnapshot(this.store, extent);
   }
 
   /**
    * Opens a reader of the state on disk. It does not flush: a flush could put the state ahead of its log.
    * What was applied lately is missing (see durableThrough).
    */
-  openDurable(extent: SnapshotExtent, done: Done<StateSnapshot | null>): void {
+  openDurable(extent: SnapshotExtent, done: Done<StateSnapshot>): void {
     this.queue.run((release) => {
-      let snapshot: StateSnapshot | null = null;
-      let failure: Error | null = this.broken ?? this.poison;
+      let snapshot: StateSnapshot;
+      let failure = this.broken ?? this.poison;
       try {
         if (failure === null) snapshot = new StateSnapshot(this.store, extent);
       } catch (error) {
@@ -401,8 +383,7 @@ export class KvState implements StateMachine {
     const { epoch } = this;
     const target: InstallTarget = {
       store: this.store,
-      commit: (head, records, done) => this.commit(epoch, head, records, done),
-      discard: (generation: number) => discardGenerations(this.store, generation, generation),
+      commit: (head, tables, done) => this.inTurn(this.commit(epoch, head, tables), done),
     };
     return new StateInstaller(target, this.lastGeneration);
   }
@@ -416,31 +397,23 @@ export class KvState implements StateMachine {
   }
 
   reload(done: Done<void>): void {
-    this.queue.run((release) => {
-      const fail = (error: Error): void => {
-        this.poison = error;
-        release();
-        done(error, undefined);
-      };
-      this.store.close((error) => {
-        if (error !== null) return fail(error);
-        this.store.open((failure) => {
-          const damage = failure instanceof StoreError && failure.kind === 'damaged' ? failure : null;
-          if (failure !== damage) return fail(failure as Error);
-          // The database is open, but its state is damaged. Only an install, which replaces all of it, may
-          // write.
-          this.poison = null;
-          const end = (error: Error | null, loaded: LoadedState | null): void => {
-            if (loaded !== null) this.adopt(loaded);
-            else this.broken = error;
-            release();
-            done(error, undefined);
-          };
-          if (damage === null) loadState(this.store, end);
-          else end(damage, null);
-        });
-      });
-    });
+    this.inTurn(this.reopen(), done);
+  }
+
+  private *reopen(): Steps {
+    const { store } = this;
+    const failure =
+      (yield* failureOf((done) => store.close(done))) ?? (yield* failureOf((done) => store.open(done)));
+    // A database with a damaged state is open. Only an install, which replaces all of the state, may write.
+    this.poison = isDamage(failure) ? null : failure;
+    if (this.poison !== null) throw this.poison;
+    try {
+      if (failure !== null) throw failure;
+      this.adopt(yield* stateOn(store));
+    } catch (error) {
+      this.broken = asStoreError(error);
+      throw error;
+    }
   }
 
   close(done: Done<void>): void {
@@ -451,6 +424,15 @@ export class KvState implements StateMachine {
         done(error, undefined);
       });
     });
+  }
+
+  private read<T>(steps: Steps<T>, done: Done<T>): void {
+    run(this.store, steps, this.ofThisState(done));
+  }
+
+  /** Runs steps that write, or must see no write under way. */
+  private inTurn<T>(steps: Steps<T>, done: Done<T>): void {
+    runInTurn(this.queue, this.store, steps, done);
   }
 
   /** If the state was replaced during a read, missing records were removed and are not damaged. */
@@ -479,14 +461,12 @@ export class KvState implements StateMachine {
     this.discardOthers();
   }
 
-  /** Writes what was frozen. Must run in the queue. Calls back later, also when there is nothing to write. */
-  private flushFrozen(done: (error: Error | null) => void): void {
+  /** Writes what was frozen. Must run in turn. */
+  private *flushFrozen(): Steps {
     const { frozen } = this;
     const poison = this.broken ?? this.poison;
-    if (frozen === null || poison !== null) {
-      this.store.defer(() => done(poison));
-      return;
-    }
+    if (poison !== null) throw poison;
+    if (frozen === null) return;
     const flushed = this.diskHead.revision;
     const { keepsHistory = true } = this.options;
     const past = keepsHistory ? frozen.history : new HistoryLayer();
@@ -498,18 +478,14 @@ export class KvState implements StateMachine {
       return { ...frozen.head, programsFrom, kept: { ...kept, records: kept.records + history.count, hash } };
     };
     const ops = operationsOf(frozen, history, flushed, this.model.space.writeBack);
-    this.writePages(inPages(ops), headAfter, (error) => {
-      if (error === null) {
-        this.model.space.writeBack.thaw();
-        this.model.space.history.thaw();
-        this.durableThrough = frozen.head.appliedThrough;
-        this.frozen = null;
-      }
-      done(error);
-    });
+    yield* wait((done) => this.writePages(inPages(ops), headAfter, done));
+    this.model.space.writeBack.thaw();
+    this.model.space.history.thaw();
+    this.durableThrough = frozen.head.appliedThrough;
+    this.frozen = null;
   }
 
-  private writeHead(head: StateHead, ops: readonly StoreOp[], done: (error: Error | null) => void): void {
+  private writeHead(head: StateHead, ops: readonly StoreOp[], done: Done<void>): void {
     this.writePages([ops], () => head, done);
   }
 
@@ -520,7 +496,7 @@ export class KvState implements StateMachine {
   private writePages(
     pages: Iterable<readonly StoreOp[]>,
     headAfter: () => StateHead,
-    done: (error: Error | null) => void,
+    done: Done<void>,
   ): void {
     const number = this.flush + 1;
     let head = this.diskHead;
@@ -543,41 +519,23 @@ export class KvState implements StateMachine {
         this.flush = number;
         this.diskHead = head;
       } else this.poison = asStoreError(error);
-      done(this.poison);
+      done(this.poison, undefined);
     });
   }
 
   /** Makes the installed generation the state, in one batch. The old generation is removed later. (S10) */
-  private commit(epoch: number, head: StateHead, records: StateRecords, done: Done<void>): void {
-    this.queue.run((release) => {
-      const overtaken =
-        epoch === this.epoch
-          ? null
-          : new StoreError('closed', 'the state was replaced during the installation');
-      const failure = overtaken ?? this.poison;
-      if (failure !== null) {
-        this.store.defer(() => {
-          release();
-          done(failure, undefined);
-        });
-        return;
-      }
-      this.writeHead(head, [], (error) => {
-        const end = (failure: Error | null): void => {
-          release();
-          done(failure, undefined);
-        };
-        if (error !== null) return end(error);
-        loadQueues(this.store, head.generation, (damage, queues) => {
-          const { sessions, idempotency, leases, rights, journals } = records;
-          const tables = { sessions, idempotency, leases, rights, journals, queues };
-          if (damage === null)
-            this.adopt({ head, flush: this.flush, ...tables, lastGeneration: head.generation });
-          else this.broken = damage;
-          end(damage);
-        });
-      });
-    });
+  private *commit(epoch: number, head: StateHead, tables: Tables): Steps {
+    if (epoch !== this.epoch)
+      throw new StoreError('closed', 'the state was replaced during the installation');
+    if (this.poison !== null) throw this.poison;
+    yield* wait((done) => this.writeHead(head, [], done));
+    try {
+      const queues = yield* wait<QueueTable>((done) => loadQueues(this.store, head.generation, done));
+      this.adopt({ head, flush: this.flush, tables, queues, lastGeneration: head.generation });
+    } catch (error) {
+      this.broken = asStoreError(error);
+      throw error;
+    }
   }
 
   /**
@@ -590,35 +548,32 @@ export class KvState implements StateMachine {
     if (this.compacting || isDone) return;
     this.compacting = true;
     const { epoch } = this;
-    this.queue.run((release) => {
-      const end = (error: Error | null): void => {
-        release();
-        if (epoch !== this.epoch) return;
-        this.compacting = false;
-        if (error instanceof StoreError && error.kind === 'damaged') this.broken = error;
-        if (error === null) this.compactMore();
-      };
-      const refused =
-        epoch === this.epoch ? (this.broken ?? this.poison) : new StoreError('closed', 'replaced');
-      if (refused !== null) return this.store.defer(() => end(refused));
-      const head = this.diskHead;
-      const ofPrograms = this.compacted.all === head.compactRevision;
-      const write = { flush: this.flush + 1, ofPrograms };
-      compactPage(this.store, head, this.model.spans, write, (error, page) => {
-        if (error !== null || epoch !== this.epoch) return end(error ?? new StoreError('closed', 'replaced'));
-        if (page.isLast)
-          this.compacted = ofPrograms
-            ? { ...this.compacted, programs: programsThrough(head) }
-            : { ...this.compacted, all: head.compactRevision };
-        const after = { ...head, ...page.head };
-        if (page.ops.length > 0) return this.writeHead(after, page.ops, end);
-        // The next write tells the disk.
-        this.diskHead = after;
-        // Under load this waits for a later round, because it is faster in large portions.
-        if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
-        end(null);
-      });
+    this.inTurn(this.compactNext(epoch), (error) => {
+      if (epoch !== this.epoch) return;
+      this.compacting = false;
+      if (isDamage(error)) this.broken = error;
+      if (error === null) this.compactMore();
     });
+  }
+
+  private *compactNext(epoch: number): Steps {
+    if (epoch !== this.epoch) return;
+    const refused = this.broken ?? this.poison;
+    if (refused !== null) throw refused;
+    const head = this.diskHead;
+    const ofPrograms = this.compacted.all === head.compactRevision;
+    const page = yield* compactPage(this.model, head, this.flush + 1, ofPrograms);
+    if (epoch !== this.epoch) return;
+    if (page.isLast)
+      this.compacted = ofPrograms
+        ? { ...this.compacted, programs: programsThrough(head) }
+        : { ...this.compacted, all: head.compactRevision };
+    const after = { ...head, ...page.head };
+    if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
+    // The next write tells the disk.
+    this.diskHead = after;
+    // Under load this waits for a later round, because it is faster in large portions.
+    if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
   }
 
   /** Removes generations that an install replaced or left behind. */
@@ -632,11 +587,6 @@ export class KvState implements StateMachine {
 
 const NOT_COMPACTED = { all: -1, programs: -1 };
 
-/** The result of an openSnapshot that failed. */
-const NO_SNAPSHOT: SnapshotReader = {
-  slot: 0,
-  configurations: [],
-  next: (_bytesMax, done) =>
-    queueMicrotask(() => done(new StoreError('closed', 'there is no snapshot'), null)),
-  close: () => {},
-};
+function isDamage(error: Error | null): boolean {
+  return error instanceof StoreError && error.kind === 'damaged';
+}

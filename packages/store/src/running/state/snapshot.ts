@@ -17,10 +17,11 @@ import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { Done, SnapshotReader } from '@kvd/replica';
 import { asBuffer, readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
 import type { KeyRange, OrderedStore, Pair, RangeReader } from '../../database/ordered-store.js';
-import { asStoreError, damaged } from '../../errors.js';
+import { damaged } from '../../errors.js';
+import { later, nextPairs, run, type Steps } from '../../steps.js';
 import { inlineRecord, isStub, type KvRecord, sizeOf } from './kv-record.js';
 import { consistentRange, StateRecords } from './state-loader.js';
-import { KIND_KEY, PREFIX_BYTES, presentRange, stateHeadCodec, type StateHead } from './state-records.js';
+import { KIND_KEY, PREFIX_BYTES, presentRange, type StateHead, stateHeadCodec } from './state-records.js';
 import { completeAll } from './values-apart.js';
 
 const HEAD = 1;
@@ -28,7 +29,6 @@ const RECORD = 2;
 const END = 3;
 const RECORD_HEADER_BYTES = 7;
 const READ_AHEAD_PAIRS = 2048;
-const NO_BYTES = Buffer.alloc(0);
 
 export type SnapshotItem =
   | { readonly type: 'head'; readonly head: StateHead }
@@ -46,7 +46,7 @@ export type SnapshotExtent = 'all' | 'present';
 export class StateSnapshot implements SnapshotReader {
   readonly slot: Slot;
   readonly configurations: readonly ConfigurationAt[];
-  private readonly store: OrderedStore;
+
   private readonly reader: RangeReader;
   readonly head: StateHead;
   private pending: readonly Pair[] = [];
@@ -56,12 +56,12 @@ export class StateSnapshot implements SnapshotReader {
   private stage: 'head' | 'records' | 'through' = 'head';
 
   constructor(
-    store: OrderedStore,
+    readonly store: OrderedStore,
     private readonly extent: SnapshotExtent,
   ) {
     const present = ({ generation }: StateHead): KeyRange[] => [presentRange(generation)];
     const { head, reader } = consistentRange(store, extent === 'present' ? present : undefined);
-    this.store = store;
+
     this.head = head;
     this.reader = reader;
     this.slot = head.appliedThrough;
@@ -69,16 +69,10 @@ export class StateSnapshot implements SnapshotReader {
   }
 
   next(bytesMax: number, done: Done<Uint8Array | null>): void {
-    if (this.stage === 'through') {
-      this.store.defer(() => done(null, null));
-      return;
-    }
-    const parts: Buffer[] = [];
-    if (this.stage === 'head') {
-      parts.push(encodeHead(this.head));
-      this.stage = 'records';
-    }
-    this.fill(parts, Math.min(bytesMax, PAGE_BYTES_MAX), 0, done);
+    run(this.store, this.chunk(Math.min(bytesMax, PAGE_BYTES_MAX)), (error, chunk) => {
+      if (error !== null) this.close();
+      done(error, chunk);
+    });
   }
 
   close(): void {
@@ -86,73 +80,51 @@ export class StateSnapshot implements SnapshotReader {
     this.reader.close();
   }
 
-  /** Calls `task` later, never before this call returned. */
-  defer(task: () => void): void {
-    this.store.defer(task);
-  }
-
-  private fill(parts: Buffer[], bytesMax: number, bytes: number, done: Done<Uint8Array | null>): void {
-    const taken: Pair[] = [];
-    let size = bytes;
-    for (; this.position < this.pending.length && size < bytesMax; this.position += 1) {
-      const [diskKey, record] = this.pending[this.position] as Pair;
-      const logical = diskKey.subarray(PREFIX_BYTES);
-      try {
+  private *chunk(bytesMax: number): Steps<Buffer | null> {
+    if (this.stage === 'through') return null;
+    const parts = this.stage === 'head' ? [encodeHead(this.head)] : [];
+    this.stage = 'records';
+    let size = 0;
+    do {
+      const taken: Pair[] = [];
+      for (; this.position < this.pending.length && size < bytesMax; this.position += 1) {
+        const [diskKey, record] = this.pending[this.position] as Pair;
+        const logical = diskKey.subarray(PREFIX_BYTES);
         this.records.add(logical, record);
-      } catch (error) {
-        return this.fail(error, done);
+        size +=
+          RECORD_HEADER_BYTES +
+          logical.length +
+          (this.lacksValue(logical, record) ? sizeOf(record) : record.length);
+        taken.push([logical, record]);
       }
-      size += RECORD_HEADER_BYTES + logical.length + this.bytesSent(logical, record);
-      taken.push([logical, record]);
-    }
-    this.count += taken.length;
-    this.encode(taken, (error, encoded) => {
-      if (error !== null) return this.fail(error, done);
-      parts.push(encoded);
-      if (size >= bytesMax) this.store.defer(() => done(null, Buffer.concat(parts)));
-      else this.readOn(parts, bytesMax, size, done);
-    });
-  }
-
-  private readOn(parts: Buffer[], bytesMax: number, bytes: number, done: Done<Uint8Array | null>): void {
-    this.reader.next(READ_AHEAD_PAIRS, (error, pairs) => {
-      if (error !== null) return done(error, null);
-      this.pending = pairs;
+      this.count += taken.length;
+      parts.push(encodeRecords(yield* this.withValues(taken)));
+      if (size >= bytesMax) {
+        yield* later(this.store);
+        return Buffer.concat(parts);
+      }
+      this.pending = yield* nextPairs(this.reader, READ_AHEAD_PAIRS);
       this.position = 0;
-      if (pairs.length > 0) return this.fill(parts, bytesMax, bytes, done);
-      try {
-        if (this.extent === 'all') this.records.check(this.head);
-        else this.records.checkPresent(this.head);
-      } catch (thrown) {
-        return this.fail(thrown, done);
-      }
-      this.close();
-      parts.push(encodeEnd(this.count));
-      done(null, Buffer.concat(parts));
-    });
-  }
-
-  private bytesSent(logical: Buffer, record: Buffer): number {
-    return this.extent === 'present' && logical[0] === KIND_KEY ? sizeOf(record) : record.length;
-  }
-
-  /** The records as they are sent. A snapshot of the present has all values in their records. */
-  private encode(taken: readonly Pair[], done: Done<Buffer>): void {
-    const isApart = ([logical, record]: Pair): boolean =>
-      this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
-    const stubs = taken.filter(isApart).map(([logical, record]) => [logical.subarray(1), record] as const);
-    completeAll(this.reader, this.head.generation, stubs, (error, whole) => {
-      if (error !== null) return done(error, NO_BYTES);
-      const rest = whole.values();
-      const sent = (pair: Pair): Buffer =>
-        isApart(pair) ? inlineRecord(rest.next().value as KvRecord) : pair[1];
-      done(null, encodeRecords(stubs.length === 0 ? taken : taken.map((pair) => [pair[0], sent(pair)])));
-    });
-  }
-
-  private fail(error: unknown, done: Done<Uint8Array | null>): void {
+    } while (this.pending.length > 0);
+    if (this.extent === 'all') this.records.check(this.head);
+    else this.records.checkPresent(this.head);
     this.close();
-    this.store.defer(() => done(asStoreError(error), null));
+    return Buffer.concat([...parts, encodeEnd(this.count)]);
+  }
+
+  /** A snapshot of the present has all values in their records. */
+  private lacksValue(logical: Buffer, record: Buffer): boolean {
+    return this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
+  }
+
+  private *withValues(taken: readonly Pair[]): Steps<readonly Pair[]> {
+    const lacking = taken.filter((pair) => this.lacksValue(...pair));
+    if (lacking.length === 0) return taken;
+    const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
+    const whole = (yield* completeAll(this.reader, this.head.generation, stubs)).values();
+    return taken.map((pair) =>
+      this.lacksValue(...pair) ? [pair[0], inlineRecord(whole.next().value as KvRecord)] : pair,
+    );
   }
 }
 

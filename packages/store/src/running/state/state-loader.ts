@@ -3,24 +3,20 @@
  * and idempotency records are loaded into memory; the records of keys stay on disk.
  */
 import type { Done } from '@kvd/replica';
+import { keyBytes } from '../../bytes/bytes.js';
+import { addSealed, Hash64 } from '../../bytes/content-hash.js';
+import { unseal } from '../../bytes/sealed.js';
+import type { KeyRange, OrderedStore, Pair, RangeReader, StoreOp } from '../../database/ordered-store.js';
+import { damaged } from '../../errors.js';
+import { eachPair, firstPairs, run, type Steps, wait } from '../../steps.js';
 import { IdempotencyTable } from '../apply/idempotency.js';
 import { JournalTable } from '../apply/journals.js';
 import { LeaseTable } from '../apply/leases.js';
 import { RightsTable } from '../apply/rights.js';
 import { SessionTable } from '../apply/sessions.js';
-import { keyBytes } from '../../bytes/bytes.js';
-import { addSealed, Hash64 } from '../../bytes/content-hash.js';
-import { unseal } from '../../bytes/sealed.js';
-import {
-  forEachPair,
-  type KeyRange,
-  type OrderedStore,
-  type Pair,
-  type RangeReader,
-  type StoreOp,
-} from '../../database/ordered-store.js';
-import { asStoreError, damaged } from '../../errors.js';
 import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history-records.js';
+import { loadQueues } from '../queues/load-queues.js';
+import { QueueTable } from '../queues/queue-table.js';
 import { checkRecord, hashA, hashB } from './kv-record.js';
 import {
   emptyHead,
@@ -28,7 +24,6 @@ import {
   flushKey,
   GENERATION_MAX,
   generationOf,
-  generationPrefix,
   generationRanges,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
@@ -43,29 +38,24 @@ import {
   KIND_SESSION,
   KIND_VALUE,
   KIND_VERSION,
+  kindRange,
   MARKERS_KEPT,
   PREFIX_BYTES,
   rangesOf,
-  STATE_HEAD_KEY,
-  type StateHead,
   sealFlush,
   sealStateHead,
+  STATE_HEAD_KEY,
+  type StateHead,
   unsealStateHead,
   userKey,
 } from './state-records.js';
-import { loadQueues } from '../queues/load-queues.js';
-import { QueueTable } from '../queues/queue-table.js';
 import { ValueBalance } from './values-apart.js';
 
 export interface LoadedState {
   readonly head: StateHead;
   /** Number of the last flush. */
   readonly flush: number;
-  readonly sessions: SessionTable;
-  readonly idempotency: IdempotencyTable;
-  readonly leases: LeaseTable;
-  readonly rights: RightsTable;
-  readonly journals: JournalTable;
+  readonly tables: Tables;
   readonly queues: QueueTable;
   /** The highest generation that has records on disk, or had some. */
   readonly lastGeneration: number;
@@ -87,23 +77,31 @@ export function freshState(): LoadedState {
   return {
     head: emptyHead(FIRST_GENERATION),
     flush: FIRST_FLUSH,
-    sessions: new SessionTable(),
-    idempotency: new IdempotencyTable(),
-    leases: new LeaseTable(),
-    rights: new RightsTable(),
-    journals: new JournalTable(),
+    tables: new Tables(),
     queues: new QueueTable(),
     lastGeneration: FIRST_GENERATION,
   };
 }
 
-/** Loads the sessions, leases, tokens, journals and idempotency records of a generation, and hashes all its records. */
-export class StateRecords {
-  readonly sessions = new SessionTable();
+/** Everything in the state except the keys. */
+export class Tables {
   readonly idempotency = new IdempotencyTable();
+  readonly sessions = new SessionTable();
   readonly leases = new LeaseTable();
   readonly rights = new RightsTable();
   readonly journals = new JournalTable();
+  readonly all = [this.idempotency, this.sessions, this.leases, this.rights, this.journals];
+
+  /** The content hash, if this is that of the keys. */
+  hashWith(ofKeys: Hash64): Hash64 {
+    const sum = ofKeys.clone();
+    for (const { hash } of this.all) sum.add(hash);
+    return sum;
+  }
+}
+
+/** Loads the tables of a generation, and hashes all its records. */
+export class StateRecords extends Tables {
   keys = 0;
   private readonly kvHash = new Hash64();
   private historyRecords = 0;
@@ -146,15 +144,12 @@ export class StateRecords {
     }
   }
 
+  /** Adds a record as it is on disk. */
+  readonly addPair = ([key, record]: Pair): void => this.add(key.subarray(PREFIX_BYTES), record);
+
   /** The content hash of all records that were added. */
   contentHash(): Hash64 {
-    const hash = this.kvHash.clone();
-    hash.add(this.sessions.hash);
-    hash.add(this.idempotency.hash);
-    hash.add(this.leases.hash);
-    hash.add(this.rights.hash);
-    hash.add(this.journals.hash);
-    return hash;
+    return this.hashWith(this.kvHash);
   }
 
   /** To be called after the last record. @throws StoreError damaged */
@@ -210,90 +205,47 @@ export function consistentRange(
 }
 
 /** Loads the state. Errors: StoreError damaged, or the disk's. */
-export function loadState(store: OrderedStore, done: Done<LoadedState | null>): void {
-  let state: { readonly flush: number; readonly head: StateHead };
-  try {
-    state = readStateHead(store);
-  } catch (error) {
-    store.defer(() => done(asStoreError(error), null));
-    return;
-  }
-  const { flush, head } = state;
-  checkFlushes(store, flush, (error) => {
-    if (error !== null) return done(error, null);
-    loadTables(store, head.generation, (failure, records) => {
-      if (failure !== null) return done(failure, null);
-      lastGeneration(store, head.generation, (broken, generation) => {
-        if (broken !== null) return done(broken, null);
-        const { sessions, idempotency, leases, rights, journals } = records;
-        const tables = { sessions, idempotency, leases, rights, journals };
-        const last = Math.max(generation, head.generation);
-        loadQueues(store, head.generation, (damage, queues) =>
-          done(damage, damage === null ? { head, flush, ...tables, queues, lastGeneration: last } : null),
-        );
-      });
-    });
-  });
+export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
+  run(store, stateOn(store), done);
+}
+
+export function* stateOn(store: OrderedStore): Steps<LoadedState> {
+  const { flush, head } = readStateHead(store);
+  const { generation } = head;
+  yield* checkFlushes(store, flush);
+  const tables = new StateRecords();
+  const ranges = [
+    kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASED),
+    kindRange(generation, KIND_LEASE, KIND_RESULT),
+  ];
+  for (const range of ranges) yield* eachPair(store.range(range), tables.addPair);
+  tables.finish();
+  const lastGeneration = yield* lastGenerationFrom(store, generation);
+  const queues = yield* wait<QueueTable>((done) => loadQueues(store, generation, done));
+  return { head, flush, tables, queues, lastGeneration };
 }
 
 /** Checks that the markers of the last flushes have no gap and reach the head's. */
-function checkFlushes(store: OrderedStore, last: number, done: Done<void>): void {
+function* checkFlushes(store: OrderedStore, last: number): Steps {
   let expected = Math.max(FIRST_FLUSH, last - MARKERS_KEPT + 1);
-  const visit = ([key, record]: Pair): void => {
+  yield* eachPair(store.range({ gte: flushKey(0), lt: FLUSHES_END }), ([key, record]) => {
     if (!key.equals(flushKey(expected))) throw damaged(`the marker of flush ${expected} is missing`);
     unseal(key, record);
     expected += 1;
-  };
-  forEachPair(store.range({ gte: flushKey(0), lt: FLUSHES_END }), visit, (error) => {
-    if (error !== null) return done(error, undefined);
-    const failure =
-      expected === last + 1 ? null : damaged(`the state's head is of flush ${last}, not ${expected - 1}`);
-    done(failure, undefined);
   });
+  if (expected !== last + 1) throw damaged(`the state's head is of flush ${last}, not ${expected - 1}`);
 }
 
-function loadTables(store: OrderedStore, generation: number, done: Done<StateRecords>): void {
-  const records = new StateRecords();
-  const prefix = generationPrefix(generation);
-  const visit = ([key, record]: Pair): void => records.add(key.subarray(PREFIX_BYTES), record);
-  const range = (from: number, to: number): RangeReader =>
-    store.range({
-      gte: Buffer.concat([prefix, Buffer.of(from)]),
-      lt: Buffer.concat([prefix, Buffer.of(to)]),
-    });
-  const tables = [range(KIND_IDEMPOTENCY, KIND_LEASED + 1), range(KIND_LEASE, KIND_RESULT + 1)];
-  const next = (): void => {
-    const table = tables.shift();
-    if (table !== undefined) {
-      forEachPair(table, visit, (error) => (error === null ? next() : end(error)));
-      return;
-    }
-    try {
-      records.finish();
-      end(null);
-    } catch (error) {
-      end(asStoreError(error));
-    }
-  };
-  const end = (error: Error | null): void => {
-    for (const table of tables) table.close();
-    done(error, records);
-  };
-  next();
-}
-
-/** The highest generation from `from` on that has records or values on disk; 0 if none has. */
-function lastGeneration(store: OrderedStore, from: number, done: Done<number>, found = 0): void {
-  if (from > GENERATION_MAX) return done(null, found);
-  const reader = store.range(...generationRanges(from, GENERATION_MAX));
+/** The highest generation that has records or values on disk; `first` if no higher one has. */
+function* lastGenerationFrom(store: OrderedStore, first: number): Steps<number> {
+  let last = first;
   // The reader gives records before values, so a higher generation may still come.
-  reader.next(1, (error, pairs) => {
-    reader.close();
-    const [key] = pairs[0] ?? [];
-    if (error !== null || key === undefined) return done(error, found);
-    const generation = generationOf(key);
-    lastGeneration(store, generation + 1, done, Math.max(found, generation));
-  });
+  for (let from = first; from <= GENERATION_MAX; from = last + 1) {
+    const [pair] = yield* firstPairs(store, 1, ...generationRanges(from, GENERATION_MAX));
+    if (pair === undefined) break;
+    last = generationOf(pair[0]);
+  }
+  return last;
 }
 
 function readStateHead(store: OrderedStore): { readonly flush: number; readonly head: StateHead } {
@@ -313,22 +265,11 @@ export function checkedPair([key, record]: Pair): { readonly key: Buffer; readon
  * damaged, or the disk's.
  */
 export function scrubState(store: OrderedStore, done: Done<void>): void {
-  let source: ReturnType<typeof consistentRange>;
-  try {
-    source = consistentRange(store);
-  } catch (error) {
-    store.defer(() => done(asStoreError(error), undefined));
-    return;
+  function* scrub(): Steps {
+    const { head, reader } = consistentRange(store);
+    const records = new StateRecords();
+    yield* eachPair(reader, records.addPair);
+    records.check(head);
   }
-  const records = new StateRecords();
-  const add = ([key, record]: Pair): void => records.add(key.subarray(PREFIX_BYTES), record);
-  forEachPair(source.reader, add, (error) => {
-    let failure = error;
-    try {
-      if (failure === null) records.check(source.head);
-    } catch (thrown) {
-      failure = asStoreError(thrown);
-    }
-    done(failure, undefined);
-  });
+  run(store, scrub(), done);
 }

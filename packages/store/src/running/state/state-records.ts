@@ -269,11 +269,12 @@ export function isPresent(logical: Buffer): boolean {
 
 /** The range of the records for which isPresent is true. */
 export function presentRange(generation: number): KeyRange {
-  const prefix = generationPrefix(generation);
-  return {
-    gte: Buffer.concat([prefix, Buffer.of(KIND_IDEMPOTENCY)]),
-    lt: Buffer.concat([prefix, Buffer.of(KIND_RESULT + 1)]),
-  };
+  return kindRange(generation, KIND_IDEMPOTENCY, KIND_RESULT);
+}
+
+/** All records of the kinds from `first` through `last`. */
+export function kindRange(generation: number, first: number, last: number): KeyRange {
+  return { gte: stateKey(generation, Buffer.of(first)), lt: stateKey(generation, Buffer.of(last + 1)) };
 }
 
 /**

@@ -21,12 +21,12 @@
  * The room of deleted values must be reclaimed (reclaimer.ts).
  */
 import type { Done } from '@kvd/replica';
+import { asPromise } from '../../as-promise.js';
 import { keyAfter, keyText, readU53 } from '../../bytes/bytes.js';
 import { nameOf, seal, sealNumbered, unseal } from '../../bytes/sealed.js';
 import { MemoryContent, MemoryStore } from '../../database/memory-store.js';
 import {
   type CompactableStore,
-  forEachPair,
   type KeyRange,
   type OrderedStore,
   type RangeReader,
@@ -37,7 +37,7 @@ import {
 import { Reclaimer } from '../../database/reclaimer.js';
 import { SerialQueue } from '../../database/serial-queue.js';
 import { asStoreError, damaged, StoreError } from '../../errors.js';
-import { asPromise } from '../../as-promise.js';
+import { eachPair, failureOf, firstPairs, run, runInTurn, type Steps, wait } from '../../steps.js';
 import { StateReader } from './state-reader.js';
 import {
   ALL_VALUES,
@@ -50,7 +50,6 @@ import {
   OUTDATED_VALUES,
   outdatedKey,
   STATE_HEAD_KEY,
-  type StateHead,
   unsealStateHead,
   valueOfOutdated,
   valuesBeyond,
@@ -124,11 +123,11 @@ export class StateStore implements OrderedStore {
     try {
       values = await openValues(databases, records.get(LAST_VALUE_KEY) !== undefined);
       const store = new StateStore(records, values, databases);
-      await asPromise<void>((done) => store.load(done));
+      await asPromise<void>((done) => run(store, store.load(), done));
       return store;
     } catch (error) {
       for (const store of [records, values])
-        await new Promise<void>((resolve) => closeOf(store, () => resolve()));
+        await new Promise((resolve) => (store === null ? resolve(null) : store.close(resolve)));
       throw asStoreError(error);
     }
   }
@@ -194,112 +193,59 @@ export class StateStore implements OrderedStore {
    * and an install may replace their content.
    */
   open(done: Done<void>): void {
-    this.batches.run((release) => {
-      const end = (error: Error | null): void => {
-        release();
-        done(error, undefined);
-      };
-      // The database cannot be opened. An install would not help, because it could not write either.
-      const refused = (error: Error): void => {
-        this.failure = new StoreError('io', error.message);
-        end(this.failure);
-      };
-      this.records.open((error) => {
-        if (error !== null) return refused(error);
-        this.values.open((failure) => {
-          if (failure !== null) return refused(failure);
-          this.failure = null;
-          this.load(end);
-        });
-      });
-    });
+    runInTurn(this.batches, this, this.reopen(), done);
+  }
+
+  private *reopen(): Steps {
+    const error =
+      (yield* failureOf((done) => this.records.open(done))) ??
+      (yield* failureOf((done) => this.values.open(done)));
+    // The database cannot be opened. An install would not help, because it could not write either.
+    this.failure = error && new StoreError('io', error.message);
+    if (this.failure !== null) throw this.failure;
+    yield* this.load();
   }
 
   close(done: Done<void>): void {
     this.reclaimer.stop();
-    this.batches.run((release) => {
-      closeOf(this.values, (failure) => {
-        this.records.close((error) => {
-          release();
-          done(error ?? failure, undefined);
-        });
-      });
-    });
+    runInTurn(this.batches, this, closeBoth(this.values, this.records), done);
   }
 
-  /** Compares what the two databases say of each other. Errors: StoreError damaged, or the disk's. */
-  private load(done: Done<void>): void {
+  /** Compares what the two databases say of each other. @throws StoreError damaged, or the disk's */
+  private *load(): Steps {
     const { records, values } = this;
-    const outdated = new Map<string, Outdated>();
-    const note = (key: Buffer, bytes: number): void => {
-      outdated.set(keyText(key), { key, bytes });
-      this.outdatedBytes += bytes;
-    };
-    this.outdated = outdated;
+    this.outdated = new Map();
     this.outdatedBytes = 0;
     // Until more is known, values may be in either database.
     this.hasValues = true;
     this.hasOldValues = true;
     this.last = null;
     this.isLastUnknown = true;
-    forEachPair(
-      records.range(OUTDATED_VALUES),
-      ([key, record]) => note(valueOfOutdated(key, record), bytesOfOutdated(key, record)),
-      (error) => {
-        if (error !== null) return done(error, undefined);
-        let unfinished: readonly KeyRange[];
-        try {
-          unfinished = this.unfinished();
-        } catch (thrown) {
-          return this.defer(() => done(asStoreError(thrown), undefined));
-        }
-        const noted = outdated.size;
-        forEachPair(
-          values.range(...unfinished),
-          ([key, record]) => note(key, record.length),
-          (failure) => {
-            if (failure !== null) return done(failure, undefined);
-            this.hasUnfinished = outdated.size > noted;
-            this.loadNotes(done);
-          },
-        );
-      },
+    yield* eachPair(records.range(OUTDATED_VALUES), ([key, record]) =>
+      this.noteOutdated({ key: valueOfOutdated(key, record), bytes: bytesOfOutdated(key, record) }),
     );
+    const sealedHead = records.get(STATE_HEAD_KEY);
+    const head = sealedHead && unsealStateHead(sealedHead).head;
+    const noted = this.outdated.size;
+    // An interrupted flush may have left values.
+    const unfinished = head === undefined ? values.range() : values.range(valuesBeyond(head));
+    yield* eachPair(unfinished, ([key, { length }]) => this.noteOutdated({ key, bytes: length }));
+    this.hasUnfinished = this.outdated.size > noted;
+    const last = lastValueOf(records);
+    // A value of another generation was left by an install. It says nothing about this state.
+    const isOurs = last !== null && last.length > 0 && generationOf(last) === head?.generation;
+    if (isOurs && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
+      throw damaged(`the value written last, ${nameOf(last)}, is missing`);
+    this.last = last;
+    this.isLastUnknown = false;
+    this.hasValues = last !== null || this.outdated.size > 0;
+    this.deadBytes = deadBytesOf(records);
+    this.hasOldValues = (yield* firstPairs(records, 1, ALL_VALUES)).length > 0;
   }
 
-  /** The range of values that an interrupted flush may have left. */
-  private unfinished(): readonly KeyRange[] {
-    const head = this.head();
-    return head === null ? [] : [valuesBeyond(head)];
-  }
-
-  private head(): StateHead | null {
-    const record = this.records.get(STATE_HEAD_KEY);
-    return record === undefined ? null : unsealStateHead(record).head;
-  }
-
-  /** Reads the notes about values, and checks that the value written last is there. */
-  private loadNotes(done: Done<void>): void {
-    const { records, values } = this;
-    try {
-      const last = lastValueOf(records);
-      // A value of another generation was left by an install. It says nothing about this state.
-      const isOurs = last !== null && last.length > 0 && generationOf(last) === this.head()?.generation;
-      if (isOurs && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
-        throw damaged(`the value written last, ${nameOf(last)}, is missing`);
-      this.last = last;
-      this.isLastUnknown = false;
-      this.hasValues = last !== null || this.outdated.size > 0;
-      this.deadBytes = deadBytesOf(records);
-    } catch (error) {
-      return this.defer(() => done(asStoreError(error), undefined));
-    }
-    const old = records.range(ALL_VALUES);
-    old.next(1, (error, pairs) => {
-      old.close();
-      this.hasOldValues = pairs.length > 0;
-      done(error, undefined);
-    });
+  private noteOutdated(value: Outdated): void {
+    this.outdated.set(keyText(value.key), value);
+    this.outdatedBytes += value.bytes;
   }
 
   private write(batch: Gathered, done: Done<void>, mustSweep = false): void {
@@ -375,10 +321,7 @@ export class StateStore implements OrderedStore {
         this.last = last;
         this.isLastUnknown = false;
         if (sweeps) this.onSwept(swept, sweptBytes);
-        for (const value of removed) {
-          this.outdated.set(keyText(value.key), value);
-          this.outdatedBytes += value.bytes;
-        }
+        for (const value of removed) this.noteOutdated(value);
       }
       end(error);
     });
@@ -468,7 +411,9 @@ function deadBytesOf(records: OrderedStore): number {
   }
 }
 
-function closeOf(store: OrderedStore | null, done: (error: Error | null) => void): void {
-  if (store === null) done(null);
-  else store.close((error) => done(error));
+/** Closes the second one also if the first one fails. */
+function* closeBoth(first: OrderedStore, second: OrderedStore): Steps {
+  const failure = yield* failureOf((done) => first.close(done));
+  yield* wait((done) => second.close(done));
+  if (failure !== null) throw failure;
 }

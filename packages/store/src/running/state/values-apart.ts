@@ -5,14 +5,14 @@
  * The compaction removes both. So on disk each stub has one value and each value one stub. All values up to
  * the revision of the last flush are on disk.
  */
-import type { Revision } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
 import { crc32 } from 'node:zlib';
+import type { Revision } from '@kvd/protocol';
 import { keyBytes } from '../../bytes/bytes.js';
 import { Hash64, mixA, mixB } from '../../bytes/content-hash.js';
 import { nameOf } from '../../bytes/sealed.js';
 import { RANGE_PAGE_BYTES, type RangeReader, type StoreOp } from '../../database/ordered-store.js';
-import { asStoreError, damaged } from '../../errors.js';
+import { damaged } from '../../errors.js';
+import { getMany, type Steps } from '../../steps.js';
 import {
   checkOfStub,
   checkOfValueRecord,
@@ -52,45 +52,25 @@ export function completed(
 }
 
 /**
- * The records with their values, read in pages of bounded size, each in a turn of its own. Calls back at once
- * if all values are there. Errors: StoreError damaged, or the disk's.
+ * The records with their values, read in pages of bounded size, each in a turn of its own. Does not wait
+ * if all values are there. @throws StoreError damaged, or the disk's
  */
-export function completeAll(
+export function* completeAll(
   reader: RangeReader,
   generation: number,
   records: readonly (readonly [key: Uint8Array, record: KvRecord])[],
-  done: Done<readonly KvRecord[]>,
-): void {
+): Steps<readonly KvRecord[]> {
   const whole = records.map(([, record]) => record);
-  const readFrom = (start: number): void => {
-    const page: number[] = [];
+  const stubs = records.flatMap(([key, stub], at) => (isStub(stub) ? [{ key, stub, at }] : []));
+  while (stubs.length > 0) {
     let bytes = 0;
-    let next = start;
-    for (; next < whole.length && bytes < RANGE_PAGE_BYTES; next += 1) {
-      const record = whole[next] as KvRecord;
-      if (!isStub(record)) continue;
-      page.push(next);
-      bytes += sizeOf(record);
-    }
-    if (page.length === 0) return done(null, whole);
-    const keyOf = (i: number): Uint8Array => records[i]?.[0] as Uint8Array;
-    const diskKeys = page.map((i) =>
-      stateKey(generation, valueKey(keyOf(i), modRevisionOf(whole[i] as KvRecord))),
-    );
-    reader.getMany(diskKeys, (error, found) => {
-      let failure = error;
-      try {
-        if (failure === null)
-          for (const [at, i] of page.entries())
-            whole[i] = completed(keyOf(i), whole[i] as KvRecord, () => found[at]);
-      } catch (thrown) {
-        failure = asStoreError(thrown);
-      }
-      if (failure !== null) done(failure, []);
-      else readFrom(next);
-    });
-  };
-  readFrom(0);
+    const last = stubs.findIndex(({ stub }) => (bytes += sizeOf(stub)) >= RANGE_PAGE_BYTES);
+    const page = stubs.splice(0, last < 0 ? stubs.length : last + 1);
+    const keys = page.map(({ key, stub }) => stateKey(generation, valueKey(key, modRevisionOf(stub))));
+    const found = yield* getMany(reader, keys);
+    for (const [i, { key, stub, at }] of page.entries()) whole[at] = completed(key, stub, () => found[i]);
+  }
+  return whole;
 }
 
 /** Checks that each stub has its value. A stub adds to the sum what its value subtracts, in any order. */

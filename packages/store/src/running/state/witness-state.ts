@@ -7,28 +7,15 @@
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import {
-  type AuthReport,
   type CommandResult,
-  type Entry,
-  type GetRequest,
-  type HistoryPage,
   KvdError,
-  type JobsPage,
-  type JournalPage,
-  type JournalRequest,
-  type JournalsPage,
   type LeaseId,
-  type LeasesPage,
   type RevisionAt,
   type RevisionAtRequest,
-  type ScanPage,
-  type ScanRequest,
 } from '@kvd/protocol';
 import {
   decodeBatch,
   type Done,
-  type HistoryBackQuery,
-  type HistoryQuery,
   type Moment,
   NO_LEADER,
   type QueuesToTend,
@@ -38,9 +25,8 @@ import {
   type StateMachine,
   type TakenRevision,
 } from '@kvd/replica';
-import { errorResult } from '../apply/batches.js';
 import { damaged, StoreError } from '../../errors.js';
-import { NO_REVISION } from '../history/revision-at.js';
+import { errorResult } from '../apply/batches.js';
 import type { DurableMark } from '../log/log-store.js';
 import { addConfiguration, trimConfigurations } from './configurations.js';
 
@@ -76,14 +62,12 @@ export class WitnessState implements StateMachine {
   readonly retention = { keepRevisions: 0, keepMs: 0 };
   readonly marks = { others: [], programs: [] };
   appliedThrough: Slot;
-  private readonly log: WitnessLog;
   /** Configurations that were applied and may not be on disk yet. */
   private recent: ConfigurationAt[] = [];
   /** Number of reloads. An install that began before the last one is void. */
   private life = 0;
 
-  constructor(log: WitnessLog) {
-    this.log = log;
+  constructor(private readonly log: WitnessLog) {
     this.appliedThrough = log.durable.chosenThrough;
   }
 
@@ -141,13 +125,21 @@ export class WitnessState implements StateMachine {
     return [];
   }
 
-  get(): Entry | null {
-    throw refusal();
-  }
+  readonly get: StateMachine['get'] = refuse;
+  readonly jobs: StateMachine['jobs'] = refuse;
+  readonly auth: StateMachine['auth'] = refuse;
+  readonly leases: StateMachine['leases'] = refuse;
+  readonly journals: StateMachine['journals'] = refuse;
 
-  jobs(): JobsPage | null {
-    throw refusal();
-  }
+  private readonly refuseLater = <T>(_request: unknown, done: Done<T>): void => {
+    this.log.defer(() => done(refusal(), undefined as T));
+  };
+
+  readonly getAt: StateMachine['getAt'] = this.refuseLater;
+  readonly scan: StateMachine['scan'] = this.refuseLater;
+  readonly history: StateMachine['history'] = this.refuseLater;
+  readonly historyBack: StateMachine['historyBack'] = this.refuseLater;
+  readonly journal: StateMachine['journal'] = this.refuseLater;
 
   takeJobNews(): null {
     return null;
@@ -157,48 +149,13 @@ export class WitnessState implements StateMachine {
     return { queues: [], schedules: [] };
   }
 
-  getAt(_request: GetRequest, done: Done<Entry | null>): void {
-    this.log.defer(() => done(refusal(), null));
-  }
-
-  scan({ revision }: ScanRequest, done: Done<ScanPage>): void {
-    this.log.defer(() => done(refusal(), { type: 'page', entries: [], count: 0, next: null, revision }));
-  }
-
-  history(_query: HistoryQuery, done: Done<HistoryPage>): void {
-    const page: HistoryPage = { type: 'history', revisions: [], next: null, revision: 0, compactRevision: 0 };
-    this.log.defer(() => done(refusal(), page));
-  }
-
-  historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
-    this.history({ ...query, start: query.before, previous: true }, done);
-  }
-
-  revisionAt(_request: RevisionAtRequest, _now: Moment, done: Done<RevisionAt>): void {
-    this.log.defer(() => done(refusal(), NO_REVISION));
+  revisionAt(request: RevisionAtRequest, _now: Moment, done: Done<RevisionAt>): void {
+    this.refuseLater(request, done);
   }
 
   /** A witness answers nothing from its state, so there is nothing to refuse. */
   refusalOf(): null {
     return null;
-  }
-
-  auth(): AuthReport {
-    throw refusal();
-  }
-
-  leases(): LeasesPage {
-    throw refusal();
-  }
-
-  journal(_request: JournalRequest, done: Done<JournalPage>): void {
-    this.log.defer(() =>
-      done(refusal(), { type: 'journal', entries: [], last: 0, more: false, revision: 0 }),
-    );
-  }
-
-  journals(): JournalsPage {
-    throw refusal();
   }
 
   surplusOfJournals(): readonly [] {
@@ -215,7 +172,7 @@ export class WitnessState implements StateMachine {
   }
 
   openSnapshot(done: Done<SnapshotReader>): void {
-    this.log.defer(() => done(refusal(), NO_SNAPSHOT));
+    this.refuseLater(null, done);
   }
 
   createInstaller(): SnapshotInstaller {
@@ -282,10 +239,6 @@ function refusal(): KvdError {
   return new KvdError('KVD_UNAVAILABLE', NO_STATE);
 }
 
-/** The result of an openSnapshot, which a witness refuses. */
-const NO_SNAPSHOT: SnapshotReader = {
-  slot: 0,
-  configurations: [],
-  next: (_bytesMax, done) => queueMicrotask(() => done(refusal(), null)),
-  close: () => {},
-};
+function refuse(): never {
+  throw refusal();
+}
