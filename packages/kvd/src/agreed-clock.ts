@@ -5,8 +5,7 @@
  * So it goes on steadily, and follows the clocks of most replicas, or this one's if no other is there. A jump counts once it
  * has lasted: the other replicas are asked every few seconds, and a clock that is alone has nobody to ask.
  */
-import { performance } from 'node:perf_hooks';
-import type { Clocks } from './live/wall-clock.js';
+import { type Clocks, SYSTEM } from './live/wall-clock.js';
 
 /** Clocks that are kept right differ by less. */
 const NEAR_MS = 500;
@@ -23,10 +22,7 @@ export class AgreedClock {
   #wrongSinceMs: number | null = null;
   #hasAgreed = false;
 
-  constructor(
-    aheadMs: () => number | null,
-    clocks: Clocks = { wallMs: () => Date.now(), steadyMs: () => performance.now() },
-  ) {
+  constructor(aheadMs: () => number | null, clocks = SYSTEM) {
     this.#aheadMs = aheadMs;
     this.#clocks = clocks;
     this.#offsetMs = clocks.wallMs() - clocks.steadyMs();

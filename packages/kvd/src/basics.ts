@@ -1,4 +1,6 @@
 /** Small things that many parts of the daemon need. */
+import { once } from 'node:events';
+import type { AddressInfo, ListenOptions, Server } from 'node:net';
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { hasRoomFor, Holdings, type TokenId } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
@@ -43,6 +45,22 @@ export class Shares {
     count(size);
     return () => count(-size);
   }
+}
+
+const REMEMBERED_MAX = 10_000;
+
+/** Adds to a map that strangers can fill. It keeps the latest. */
+export function remember<Key, Value>(map: Map<Key, Value>, key: Key, value: Value): void {
+  map.delete(key);
+  map.set(key, value);
+  const [oldest] = map.keys();
+  if (map.size > REMEMBERED_MAX && oldest !== undefined) map.delete(oldest);
+}
+
+/** Lets a server listen. @throws Error as Node.js has it (EADDRINUSE, …) */
+export async function listen(server: Server, where: ListenOptions): Promise<AddressInfo> {
+  await once(server.listen(where), 'listening');
+  return server.address() as AddressInfo;
 }
 
 /** A whole number between these two, in a schema. */

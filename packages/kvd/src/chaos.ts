@@ -5,14 +5,15 @@
  * not touched here.
  */
 import type { PaxosRole, Random, ReplicaApi } from '@kvd/replica';
-import type { Clock } from './clock.js';
+import type { Fields } from './basics.js';
+import type { Clock, Timer } from './clock.js';
 import type { ChaosSettings } from './options/options.js';
 
 export interface ChaosPorts {
   readonly replica: Pick<ReplicaApi, 'killRole' | 'restoreRole' | 'campaign'>;
   readonly random: Random;
   readonly clock: Clock;
-  readonly log: (event: string, fields: Readonly<Record<string, unknown>>) => void;
+  readonly log: (event: string, fields: Fields) => void;
 }
 
 /** Stands for the timer of a role that stays down until somebody restores it. */
@@ -21,9 +22,9 @@ const FOR_GOOD = { cancel: (): void => undefined };
 export class Chaos {
   readonly #ports: ChaosPorts;
   /** The roles that are down, with the timers that restore them. */
-  readonly #down = new Map<PaxosRole, { cancel(): void }>();
+  readonly #down = new Map<PaxosRole, Timer>();
   #settings: ChaosSettings;
-  #next: { cancel(): void } | null = null;
+  #next: Timer | null = null;
   #stopped = false;
   #kills = 0;
 

@@ -1,6 +1,10 @@
 /** Timers that tests can replace. */
+export interface Timer {
+  cancel(): void;
+}
+
 export interface Clock {
-  after(ms: number, callback: () => void): { cancel(): void };
+  after(ms: number, callback: () => void): Timer;
 }
 
 /** Real timers. They do not keep the process alive. */
@@ -10,3 +14,23 @@ export const systemClock: Clock = {
     return { cancel: () => clearTimeout(timer) };
   },
 };
+
+/** Runs a task again and again, each time `ms` after it has ended. */
+export function every(clock: Clock, ms: number, task: () => Promise<void> | void): Timer {
+  let timer: Timer | null;
+  const plan = (): void => {
+    if (timer === null) return;
+    timer = clock.after(ms, () => {
+      const running = task();
+      if (running === undefined) plan();
+      else void running.finally(plan);
+    });
+  };
+  plan();
+  return {
+    cancel() {
+      timer?.cancel();
+      timer = null;
+    },
+  };
+}

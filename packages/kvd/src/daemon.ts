@@ -6,28 +6,18 @@
 import { Socket } from 'node:net';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import {
-  ADMIN,
-  ANY_TOKEN,
-  nextTime,
-  OWN_TOKEN,
-  type Refusal,
-  type TokenId,
-  type Welcome,
-} from '@kvd/protocol';
+import { ADMIN, ANY_TOKEN, BACKUP, nextTime, OWN_TOKEN, type Refusal, type TokenId, type Welcome } from '@kvd/protocol';
 import { Replica, type ReplicaStatus, type Trace, type TransportHandler } from '@kvd/replica';
 import { checkTablesInChild, isUnreadable, KvState, type OnWait } from '@kvd/store';
 import { ClientListener, DEFAULT_PEER_LIMITS, LogLimiter, PeerMesh } from '@kvd/transport';
-import { AgreedClock } from './agreed-clock.js';
-import { KeptLog } from './archive/kept-log.js';
-import { LogReaders } from './archive/log-readers.js';
-import { ReadersFile } from './archive/readers-file.js';
-import { within } from './basics.js';
+import { KeptLog, type OwnLog } from './archive/kept-log.js';
+import { keepInFile, LogReaders } from './archive/log-readers.js';
+import { type Fields, within } from './basics.js';
 import { Chaos, seededRandom } from './chaos.js';
-import { systemClock } from './clock.js';
+import { systemClock, type Timer } from './clock.js';
 import { EtcdDoor } from './etcd/etcd-door.js';
-import { EXIT, type ExitCode, StartError } from './exit-codes.js';
-import { Garbage } from './garbage.js';
+import { badUsage, EXIT, type ExitCode } from './exit-codes.js';
+import { collectGarbage } from './garbage.js';
 import { type DaemonFacts, statusJson } from './http/admin-routes.js';
 import { admissionRules, type AdmissionRules } from './http/admission.js';
 import { bindPort } from './http/bind-port.js';
@@ -40,20 +30,18 @@ import {
 import { LiveStreams } from './http/live-routes.js';
 import { LocalRoutes } from './http/local-routes.js';
 import { LogStreams } from './http/log-routes.js';
-import { OpenFilesWatch } from './http/open-files-watch.js';
-import { connectionsFor, openFilesMax } from './http/open-files.js';
-import { needsOfRoute } from './http/router.js';
+import { connectionsFor, openFilesMax, watchOpenFiles } from './http/open-files.js';
 import { SlotRoutes } from './http/slot-routes.js';
 import { SnapshotStreams } from './http/snapshot-routes.js';
 import { StartDoor } from './http/start-door.js';
 import { WatchStreams } from './http/watch-routes.js';
-import { DirectorySize } from './live/directory-size.js';
 import { LiveHub } from './live/live-hub.js';
-import { LoadMeter } from './live/load-meter.js';
+import { DirectorySize, LoadMeter } from './live/load-meter.js';
 import { PastHour } from './live/past-hour.js';
 import { PeerFacts } from './live/peer-facts.js';
 import { SlotInquiry } from './live/slot-inquiry.js';
 import { SlotReader } from './live/slot-reader.js';
+import { AgreedClock } from './agreed-clock.js';
 import { WallClock } from './live/wall-clock.js';
 import { WorkRecorder } from './live/work-recorder.js';
 import { Cuts } from './local/cuts.js';
@@ -66,9 +54,8 @@ import { RequestMeter } from './metrics/request-meter.js';
 import { SlownessMeter } from './metrics/slowness.js';
 import { SocketBytes } from './metrics/socket-bytes.js';
 import { Connections } from './network/connections.js';
-import { exposureOf, whyOpenToAll } from './network/exposure.js';
+import { exposureOf, whyOnlyLocal, whyOpenToAll } from './network/exposure.js';
 import { isLoopback } from './network/loopback.js';
-import { whyOnlyLocal } from './network/only-local.js';
 import { Rival } from './network/rival.js';
 import { welcomeOf } from './network/welcome.js';
 import { type HostPort, NO_ADDRESS, parseAddress, type PeerAddress } from './options/addresses.js';
@@ -77,7 +64,8 @@ import { replicaOptions } from './replica-options.js';
 import { Requesters } from './requests/requesters.js';
 import { Door } from './rights/door.js';
 import { tokenOf } from './rights/identity.js';
-import { OwnerRequests } from './rights/owner-requests.js';
+import { WHO_AM_I } from './rights/logins.js';
+import { answerOwner } from './rights/owner-requests.js';
 import { ReadLog } from './rights/read-log.js';
 import { type DataDirectory, openDataDirectory } from './storage/data-directory.js';
 import { DirectoryNotes } from './storage/directory-notes.js';
@@ -116,7 +104,7 @@ export interface Daemon {
   readonly optionsOfNextStart: KvdOptions;
   status(): ReplicaStatus;
   /** The answer of GET /v1/status. */
-  report(): Readonly<Record<string, unknown>>;
+  report(): Fields;
   /** Serves a client that did not come by the port. */
   readonly takeClient: UpgradeHandler;
   /** Hands over leadership, flushes, and closes everything. May be called twice. */
@@ -125,8 +113,7 @@ export interface Daemon {
 
 /** Where a replica listens that has no port. */
 const NOWHERE: HostPort = { host: '127.0.0.1', port: 0 };
-/** Asks the leader what a token may do. */
-const WHO_AM_I = { type: 'auth', consistency: 'linearizable', list: false } as const;
+
 /** Connections of strangers that are ended are logged once in this time. */
 const STRANGERS_LINE_MS = 10_000;
 /** Time limits of the steps of a stop. */
@@ -154,7 +141,7 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   if (where === null && !ports.isEmbedded) {
     await directory.opened.close();
     const why = `${options.dataDirectory} belongs to a replica inside a program, which has no address yet`;
-    throw new StartError(EXIT.badUsage, `${why}: give --listen`);
+    throw badUsage(`${why}: give --listen`);
   }
   const daemon = new RunningDaemon(options, ports, directory, trace, certificates);
   await daemon.run(where);
@@ -169,6 +156,8 @@ class RunningDaemon implements Daemon {
   startsAgain = false;
   readonly #options: KvdOptions;
   readonly #directory: DataDirectory;
+  /** Null for a witness. */
+  readonly #state: KvState | null;
   readonly #notes: DirectoryNotes;
   readonly #trace: Trace;
   /** Null: without TLS. */
@@ -179,7 +168,7 @@ class RunningDaemon implements Daemon {
   readonly #replica: Replica;
   readonly #requesters: Requesters;
   readonly #door: Door;
-  readonly #ownerRequests: OwnerRequests;
+
   readonly #listener: ClientListener;
   readonly #chaos: Chaos;
   readonly #guard: StorageGuard;
@@ -195,19 +184,18 @@ class RunningDaemon implements Daemon {
   readonly #hour: PastHour;
   readonly #peerFacts: PeerFacts;
   readonly #logReaders = new LogReaders(() => performance.now());
-  readonly #readersFile: ReadersFile;
+
   /** What archives still need of the log, when they are away for long. */
   readonly #keptLog: KeptLog;
-  readonly #openFiles: OpenFilesWatch;
-  readonly #garbage = new Garbage(systemClock);
+  /** What is done now and then, until the stop. */
+  readonly #chores: Timer[] = [];
   readonly #loopLag = new LoopLag((seconds) => this.#metrics.loopLagged(seconds));
   readonly #metrics: Metrics;
   readonly #http: HttpServer;
   readonly #reads: ReadLog | null;
   readonly #admission: AdmissionRules;
   readonly #connections: Connections;
-  readonly #dataDirectory: string;
-  readonly #etcdOptions: EtcdOptions | null;
+
   /** Null: the etcd API is not served, or not yet. */
   #etcd: EtcdDoor | null = null;
   /** Null: kvctl does not run this replica. */
@@ -229,6 +217,8 @@ class RunningDaemon implements Daemon {
   ) {
     this.#options = options;
     this.#directory = directory;
+    const { state } = directory.opened;
+    this.#state = state instanceof KvState ? state : null;
     this.#trace = trace;
     this.#certificates = certificates;
     this.#version = version;
@@ -238,7 +228,7 @@ class RunningDaemon implements Daemon {
     });
     this.#notes = new DirectoryNotes(directory.opened, {
       dataDirectory: options.dataDirectory,
-      status: () => this.status(),
+      status: this.status,
       isStopping: () => this.#stopping !== null,
       trace,
       giveUp: (reason, exitCode) => this.#giveUp(reason, exitCode),
@@ -252,18 +242,9 @@ class RunningDaemon implements Daemon {
     const nowMs = (): number => this.#wallClock.nowMs();
     this.#recorder = new WorkRecorder(options.id, nowMs, () => this.#live.onSteps());
     this.#replica = this.#createReplica(options);
-    this.#openFiles = new OpenFilesWatch(systemClock, (fields) =>
-      trace.event('warn', 'open-files-run-out', fields),
-    );
-    this.#readersFile = new ReadersFile(
-      join(options.dataDirectory, 'log-readers'),
-      this.#logReaders,
-      systemClock,
-    );
     this.#keptLog = this.#createKeptLog(options);
     // Nobody reads the log of a witness.
-    if (directory.opened.state instanceof KvState)
-      this.#replica.logReadFrom = () => this.#keptLog.logNeededFrom;
+    if (this.#state !== null) this.#replica.logReadFrom = () => this.#keptLog.logNeededFrom;
     this.#peerFacts = this.#createPeerFacts(options.dataDirectory);
     this.#slots = new SlotInquiry(this.#replica, this.#recorder.times, systemClock);
     this.#live = new LiveHub({
@@ -295,11 +276,9 @@ class RunningDaemon implements Daemon {
     const meters = [this.#slowness, this.#loopLag, this.#wallClock, this.#hour];
     const agreed = new AgreedClock(() => this.#peerFacts.clockOffsetMs);
     this.#ticker = new Ticker(options.tickMs, this.#replica, meters, () => agreed.nowMs());
-    const { state } = directory.opened;
     const reads = options.logReads ? new ReadLog(trace, (token) => state.rights.nameOf(token)) : null;
     this.#reads = reads;
-    this.#etcdOptions = options.etcd;
-    this.#dataDirectory = options.dataDirectory;
+
     const members = (): readonly string[] => this.status().members.map(({ address }) => address);
     this.#admission = admissionRules(
       options,
@@ -310,7 +289,7 @@ class RunningDaemon implements Daemon {
     this.#requesters = new Requesters(meter, reads);
     this.#connections = this.#createConnections(options);
     this.#door = this.#createDoor();
-    this.#ownerRequests = new OwnerRequests(options.dataDirectory, this.#requesters.of(OWN_TOKEN), trace);
+
     this.#listener = this.#createListener(meter);
     this.#chaos = new Chaos(options.chaos, {
       replica: this.#replica,
@@ -325,7 +304,7 @@ class RunningDaemon implements Daemon {
       freeBytes: () => freeBytes(options.dataDirectory),
       lastBytes: () => this.#room.lastBytes,
       clock: systemClock,
-      log: (level, event, fields) => trace.event(level, event, fields),
+      log: this.#log,
       giveUp: (reason) => this.#giveUp(reason),
     });
     this.#tableWatch = this.#createTableWatch(options.dataDirectory);
@@ -340,11 +319,11 @@ class RunningDaemon implements Daemon {
     this.#onChange();
   }
 
-  status(): ReplicaStatus {
-    return this.#replica.status();
-  }
+  readonly status = (): ReplicaStatus => this.#replica.status();
 
-  report(): Readonly<Record<string, unknown>> {
+  readonly #log: Trace['event'] = (level, event, fields) => this.#trace.event(level, event, fields);
+
+  report(): Fields {
     return statusJson(this.status(), this.#facts());
   }
 
@@ -370,18 +349,22 @@ class RunningDaemon implements Daemon {
       // Opened only now: if this machine is a copy of another one and cannot have the address, it must not
       // vote in the place of the original.
       this.#mesh.isCutOff = false;
-      if (this.#etcdOptions !== null) this.#etcd = await this.#openEtcd(this.#etcdOptions);
+      if (this.#options.etcd !== null) this.#etcd = await this.#openEtcd(this.#options.etcd);
     } catch (error) {
       await this.#takeApart();
       throw error;
     }
-    // These must run before the log is cut for the first time.
-    this.#readersFile.start();
+    const { dataDirectory } = this.#options;
+    // These two must run before the log is cut for the first time.
+    this.#chores.push(keepInFile(this.#logReaders, join(dataDirectory, 'log-readers'), systemClock));
     await this.#keptLog.start();
     this.#ticker.start();
     this.#peerFacts.start();
-    this.#openFiles.start();
-    this.#garbage.start();
+    this.#chores.push(
+      watchOpenFiles(systemClock, (fields) => this.#log('warn', 'open-files-run-out', fields)),
+      collectGarbage(systemClock),
+      answerOwner(dataDirectory, this.#requesters.of(OWN_TOKEN), this.#trace),
+    );
     this.#connections.start(
       (token) => this.#replica.refusalOf(ANY_TOKEN, token)?.code !== 'KVD_UNAUTHENTICATED',
     );
@@ -389,9 +372,9 @@ class RunningDaemon implements Daemon {
     if (where === null) this.#replica.campaign();
     this.#notes.scrub(() => this.#tableWatch?.hurry());
     const exposure = this.#exposure();
-    if (exposure !== '') this.#trace.event('warn', 'exposed', { ...this.listening, reason: exposure });
-    const reason = whyOpenToAll(this.#options.dataDirectory);
-    if (reason !== '') this.#trace.event('warn', 'directory-open', { reason });
+    if (exposure !== '') this.#log('warn', 'exposed', { ...this.listening, reason: exposure });
+    const reason = whyOpenToAll(dataDirectory);
+    if (reason !== '') this.#log('warn', 'directory-open', { reason });
     if (where !== null) void this.#warnIfOnlyLocal(where);
   }
 
@@ -410,15 +393,14 @@ class RunningDaemon implements Daemon {
   }
 
   #openEtcd(options: EtcdOptions): Promise<EtcdDoor> {
-    const { state } = this.#directory.opened;
     return EtcdDoor.open(options, {
       replica: this.#replica,
       requesters: this.#requesters,
       reads: this.#reads,
       certificates: this.#certificates,
       trace: this.#trace,
-      dataDirectory: this.#dataDirectory,
-      state: state instanceof KvState ? state : null,
+      dataDirectory: this.#options.dataDirectory,
+      state: this.#state,
       isDiskFull: () => this.#guard.isDiskFull,
       metrics: () => this.#metrics.text('etcd'),
       door: this.#door,
@@ -439,7 +421,7 @@ class RunningDaemon implements Daemon {
     const { opened, address } = this.#directory;
     const { identity, clusterId, foundingList: founding } = opened;
     const rival = new Rival({
-      status: () => this.status(),
+      status: this.status,
       certificates: this.#certificates,
       // Once the replica has stopped nobody writes here any more.
       giveWay: (cluster) =>
@@ -561,26 +543,26 @@ class RunningDaemon implements Daemon {
       this.#hour.onOwnerMessage(from, topic, body);
       this.#peerFacts.onOwnerMessage(from, topic, body);
     } catch (error) {
-      this.#trace.event('warn', 'bad-message', { from, topic, reason: String(error) });
+      this.#log('warn', 'bad-message', { from, topic, reason: String(error) });
     }
   }
 
   #createTableWatch(dataDirectory: string): TableWatch | null {
-    if (!(this.#directory.opened.state instanceof KvState)) return null;
+    if (this.#state === null) return null;
     return new TableWatch({
       check: (signal) => checkTablesInChild(dataDirectory, signal),
       clock: systemClock,
       random: Math.random,
-      log: (level, event, fields) => this.#trace.event(level, event, fields),
+      log: this.#log,
       onDamage: (error) => this.#notes.onStateDamage(error),
     });
   }
 
   #createMetrics(id: number, meter: RequestMeter): Metrics {
     const certificates = this.#certificates;
-    const { state } = this.#directory.opened;
+    const state = this.#state;
     return new Metrics(id, this.#version, meter, {
-      status: () => this.status(),
+      status: this.status,
       chaosKills: () => this.#chaos.kills,
       httpRequests: () => this.#http.activeRequests,
       clients: () => ({ connections: this.#listener.stats().connections, ...this.#clientBytes.totals() }),
@@ -590,7 +572,7 @@ class RunningDaemon implements Daemon {
       recentLag: () => this.#loopLag.recent(),
       room: () => this.#room.read(),
       clockOffsetMs: () => this.#peerFacts.clockOffsetMs,
-      ...(state instanceof KvState && { keys: () => state.keys }),
+      ...(state !== null && { keys: () => state.keys }),
       ...(certificates !== null && { tls: () => this.#tlsFacts(certificates) }),
     });
   }
@@ -609,10 +591,10 @@ class RunningDaemon implements Daemon {
         requiresTls: this.#certificates?.acceptsPlain === false,
         reads,
         watches: new WatchStreams(this.#replica),
-        snapshots: this.#createSnapshots(),
+        snapshots: new SnapshotStreams({ ...this.#ownLog(), wallMs: Date.now }),
         log: this.#createLogStreams(),
         slots: new SlotRoutes({
-          status: () => this.status(),
+          status: this.status,
           times: this.#recorder.times,
           inquiry: this.#slots,
           reader: new SlotReader(this.#directory.opened.log, this.#recorder.times),
@@ -629,7 +611,7 @@ class RunningDaemon implements Daemon {
       certificates: this.#certificates,
       connections: this.#connections,
       nameOf: (token) => this.#directory.opened.state.rights.nameOf(token),
-      log: (level, event, fields) => this.#trace.event(level, event, fields),
+      log: this.#log,
     };
     return new HttpServer(ports, limits);
   }
@@ -647,62 +629,53 @@ class RunningDaemon implements Daemon {
     });
   }
 
-  #createSnapshots(): SnapshotStreams {
-    const { state } = this.#directory.opened;
-    return new SnapshotStreams({
-      state: state instanceof KvState ? state : null,
+  #ownLog(): OwnLog & { readonly state: KvState | null } {
+    const { status } = this;
+    return {
+      state: this.#state,
+      log: this.#directory.opened.log,
+      held: () => this.#replica.heldSlots,
+      status,
       version: this.#version,
-      status: () => this.status(),
-      wallMs: Date.now,
-    });
+    };
   }
 
   #createKeptLog({ dataDirectory, snapshotSlots }: KvdOptions): KeptLog {
-    const { state, log } = this.#directory.opened;
     return new KeptLog(join(dataDirectory, 'kept-log'), {
-      state: state instanceof KvState ? state : { durable: { slot: 0, revision: 0, stateHash: '' } },
-      log,
-      held: () => this.#replica.heldSlots,
-      status: () => this.status(),
+      ...this.#ownLog(),
+      state: this.#state ?? { durable: { slot: 0, revision: 0, stateHash: '' } },
       readers: this.#logReaders,
-      version: this.#version,
       snapshotSlots,
       freeBytes: () => freeBytes(dataDirectory),
       clock: systemClock,
       nowMs: () => performance.now(),
-      tell: (event, fields) => this.#trace.event('info', event, fields),
+      tell: (event, fields) => this.#log('info', event, fields),
     });
   }
 
   #createLogStreams(): LogStreams {
-    const { state, log } = this.#directory.opened;
     return new LogStreams({
-      state: state instanceof KvState ? state : null,
-      log,
-      held: () => this.#replica.heldSlots,
+      ...this.#ownLog(),
       kept: this.#keptLog,
       readers: this.#logReaders,
-      version: this.#version,
-      status: () => this.status(),
       ask: (request) => this.#requesters.of(OWN_TOKEN).request(request),
-      refusalOf: (token) => this.#replica.refusalOf(needsOfRoute('GET', '/v1/log'), token),
+      refusalOf: (token) => this.#replica.refusalOf(BACKUP, token),
     });
   }
 
   #createConnections({ etcd }: KvdOptions): Connections {
     const limiter = new LogLimiter(STRANGERS_LINE_MS);
     const max = connectionsFor(openFilesMax(), etcd === null ? 1 : 2);
-    if (max < DEFAULT_HTTP_LIMITS.connections)
-      this.#trace.event('warn', 'few-open-files', { connections: max });
+    if (max < DEFAULT_HTTP_LIMITS.connections) this.#log('warn', 'few-open-files', { connections: max });
     return new Connections(max, () => {
       const suppressed = limiter.pass('');
-      if (suppressed !== null) this.#trace.event('warn', 'strangers-cut', { connections: max, suppressed });
+      if (suppressed !== null) this.#log('warn', 'strangers-cut', { connections: max, suppressed });
     });
   }
 
   #createDoor(): Door {
     return new Door({
-      isWitness: !(this.#directory.opened.state instanceof KvState),
+      isWitness: this.#state === null,
       hasTls: this.#certificates !== null,
       isNew: this.#directory.opened.state.appliedThrough === 0,
       hasLeader: () => this.status().leader !== 0,
@@ -715,8 +688,7 @@ class RunningDaemon implements Daemon {
    * Judges by the state here if there is one. Asking the leader would show up as a request to those who watch.
    */
   #refusalOfWatcher(token: TokenId): Refusal | null | Promise<Refusal | null> {
-    const hasState = this.#directory.opened.state instanceof KvState;
-    return hasState ? this.#replica.refusalOf(ADMIN, token) : this.#door.refusalOf(ADMIN, token);
+    return (this.#state === null ? this.#door : this.#replica).refusalOf(ADMIN, token);
   }
 
   #exposure(): string {
@@ -778,7 +750,7 @@ class RunningDaemon implements Daemon {
 
   #giveUp(reason: string, exitCode: ExitCode = EXIT.storage): void {
     this.failure = reason;
-    this.#trace.event('error', 'giving-up', { reason, exitCode });
+    this.#log('error', 'giving-up', { reason, exitCode });
     // Later, because this is called from within the replica.
     setImmediate(() => {
       this.#stopping ??= this.#stop(exitCode);
@@ -787,7 +759,7 @@ class RunningDaemon implements Daemon {
 
   async #stop(exitCode: ExitCode, onSilent?: () => void): Promise<ExitCode> {
     await this.#takeApart(onSilent);
-    this.#trace.event('info', 'stopped', { exitCode });
+    this.#log('info', 'stopped', { exitCode });
     this.#end(exitCode);
     return exitCode;
   }
@@ -802,28 +774,26 @@ class RunningDaemon implements Daemon {
     this.#guard.stop();
     this.#tableWatch?.stop();
     this.#certificates?.stop();
-    this.#ownerRequests.stop();
+    for (const chore of this.#chores) chore.cancel();
     // Before the replica stops: it will soon refuse all requests.
     this.#etcd?.retire();
     await within(HAND_OVER_MS, new Promise<void>((resolve) => this.#replica.stop(resolve)));
     onSilent?.();
     this.#live.stop();
     this.#peerFacts.stop();
-    this.#readersFile.stop();
+
     await this.#keptLog.stop();
-    this.#openFiles.stop();
-    this.#garbage.stop();
+
     this.#connections.stop();
     this.#ticker.stop();
     this.#requesters.close();
     this.#listener.close();
     this.#mesh.close();
     // WebSockets count as connections of the server until the other end has closed them.
-    const doors = [
-      this.#http.close(LAST_ANSWERS_MS),
-      this.#etcd?.close(LAST_ANSWERS_MS) ?? Promise.resolve(),
-    ];
-    await within(CLOSE_CONNECTIONS_MS, Promise.all(doors));
+    await within(
+      CLOSE_CONNECTIONS_MS,
+      Promise.all([this.#http.close(LAST_ANSWERS_MS), this.#etcd?.close(LAST_ANSWERS_MS)]),
+    );
     await within(CLOSE_STORES_MS, this.#directory.opened.close());
     this.#metrics.close();
   }

@@ -25,11 +25,16 @@ export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 /** An error that ends a start. People see its message, without a stack. */
 export class StartError extends Error {
-  readonly exitCode: ExitCode;
-
-  constructor(exitCode: ExitCode, message: string, options?: ErrorOptions) {
+  constructor(
+    readonly exitCode: ExitCode,
+    message: string,
+    options?: ErrorOptions,
+  ) {
     super(message, options);
     this.name = 'StartError';
-    this.exitCode = exitCode;
   }
+}
+
+export function badUsage(message: string, options?: ErrorOptions): StartError {
+  return new StartError(EXIT.badUsage, message, options);
 }

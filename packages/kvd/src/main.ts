@@ -2,17 +2,18 @@
  * Runs one daemon as a process: reads the command line, prints the ready line, handles signals, and ends with
  * the exit code. Users see no stack trace unless the log level is debug.
  */
+import { messageOf } from './basics.js';
 import { type Daemon, startDaemon } from './daemon.js';
 import { EXIT, type ExitCode, StartError } from './exit-codes.js';
-import { EphemeralData } from './storage/ephemeral-data.js';
 import { createLog, type DaemonLog } from './log/log.js';
 import { type KvdOptions, parseCommandLine } from './options/options.js';
-import { startOnceFree } from './start-once-free.js';
 import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from './program.js';
+import { startOnceFree } from './start-once-free.js';
+import { EphemeralData } from './storage/ephemeral-data.js';
 
 /** Prints one line on stderr and ends the process. */
 function refuse(error: unknown): never {
-  const reason = error instanceof Error ? error.message : String(error);
+  const reason = messageOf(error);
   process.stderr.write(`kvd: ${reason}\n`);
   process.exit(error instanceof StartError ? error.exitCode : EXIT.internal);
 }

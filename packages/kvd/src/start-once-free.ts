@@ -1,4 +1,5 @@
 /** Starts a daemon whose directory another process may still have for a moment. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { DirectoryError } from '@kvd/store';
 import { type Daemon, type DaemonPorts, startDaemon } from './daemon.js';
 import type { StartError } from './exit-codes.js';
@@ -21,7 +22,7 @@ export async function startOnceFree(options: KvdOptions, ports: DaemonPorts): Pr
       const { cause } = error as StartError;
       const isLocked = cause instanceof DirectoryError && cause.kind === 'locked';
       if (!isLocked || performance.now() > deadlineMs) throw error;
-      await new Promise((resolve) => setTimeout(resolve, pauseMs));
+      await sleep(pauseMs);
     }
   }
 }

@@ -3,8 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { test } from 'tap';
-import { readBody } from '../src/http/body.js';
-import { Gate } from '../src/http/gate.js';
+import { Gate, readBody } from '../src/http/body.js';
 import { answerTo, jsonAnswer, sendAnswer } from '../src/http/respond.js';
 import { call } from './http-call.js';
 

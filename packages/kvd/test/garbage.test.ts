@@ -1,13 +1,11 @@
 /** A process that handled large values, and has nothing to do, does not keep their memory. */
 import { test } from 'tap';
 import { systemClock } from '../src/clock.js';
-import { Garbage } from '../src/garbage.js';
+import { collectGarbage } from '../src/garbage.js';
 
 const MIB = 1024 * 1024;
 
 test('bytes that nobody uses any more are given back by an idle process', async (t) => {
-  const garbage = new Garbage(systemClock);
-  t.teardown(() => garbage.stop());
   const before = process.memoryUsage().arrayBuffers;
   const used = Buffer.alloc(MIB, 1);
   // As V8 has it after some collections: only a full one finds them.
@@ -15,7 +13,8 @@ test('bytes that nobody uses any more are given back by an idle process', async 
   t.ok(process.memoryUsage().arrayBuffers - before > 300 * MIB);
   t.equal(large.length, 300);
   large = null;
-  garbage.start();
+  const collecting = collectGarbage(systemClock);
+  t.teardown(() => collecting.cancel());
   while (process.memoryUsage().arrayBuffers - before > 50 * MIB)
     await new Promise((resolve) => setTimeout(resolve, 50));
   t.equal(used.length, MIB);

@@ -1,7 +1,6 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { connectionsFor, openFiles, openFilesMax } from '../src/http/open-files.js';
-import { OpenFilesWatch } from '../src/http/open-files-watch.js';
+import { connectionsFor, openFiles, openFilesMax, watchOpenFiles } from '../src/http/open-files.js';
 import { FakeClock } from './fake-clock.js';
 
 test('connections leave enough files for the stores', (t) => {
@@ -30,18 +29,18 @@ test('the log says when hardly any open file is left, as long as it is so', (t) 
   const clock = new FakeClock();
   const warnings: unknown[] = [];
   let open = 900;
-  const watch = new OpenFilesWatch(
+  const watch = watchOpenFiles(
     clock,
     (fields) => warnings.push(fields),
     () => ({ open, max: 1_000 }),
   );
-  watch.start();
+
   clock.pass(60_000);
   t.same(warnings, []);
   open = 960;
   clock.pass(60_000);
   t.match(warnings, [{ reason: /^960 of 1000 open files are in use/ }, {}]);
-  watch.stop();
+  watch.cancel();
   clock.pass(60_000);
   t.equal(warnings.length, 2);
   t.ok(openFiles() > 3, 'this process has some, too');

@@ -2,8 +2,7 @@
 import { EventEmitter } from 'node:events';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'tap';
-import { PasswordQueue, type Sender } from '../src/passwords/password-queue.js';
-import { networkOf } from '../src/passwords/suspects.js';
+import { networkOf, PasswordQueue, type Sender } from '../src/passwords/password-queue.js';
 import type { Task } from '../src/passwords/password-thread.js';
 
 /** A thread that answers when the test says so. */

@@ -1,7 +1,6 @@
 /** What a replica remembers of the last hour, and of what went wrong. */
 import { test } from 'tap';
-import { PastHour } from '../src/live/past-hour.js';
-import { type Plight, PastProblems } from '../src/live/past-problems.js';
+import { PastHour, PastProblems, type Plight } from '../src/live/past-hour.js';
 import { Hour } from '../src/metrics/hour.js';
 import type { Tally } from '../src/metrics/request-meter.js';
 

@@ -35,15 +35,19 @@ export type DirectoryErrorKind =
   | 'removed'
   | 'io';
 
-/** A data directory that cannot be used. Nothing in it was changed. */
-export class DirectoryError extends Error {
-  readonly kind: DirectoryErrorKind;
-
-  constructor(kind: DirectoryErrorKind, message: string) {
+/** An error whose kind tells callers what to do about it. */
+export class ErrorOfKind<Kind extends string> extends Error {
+  constructor(
+    readonly kind: Kind,
+    message: string,
+  ) {
     super(message);
-    this.name = 'DirectoryError';
-    this.kind = kind;
   }
+}
+
+/** A data directory that cannot be used. Nothing in it was changed. */
+export class DirectoryError extends ErrorOfKind<DirectoryErrorKind> {
+  override name = 'DirectoryError';
 }
 
 export function damaged(message: string): StoreError {

@@ -5,7 +5,8 @@
  *
  * Rule: while there are such files, the log is not cut above them (`logNeededFrom`). So there is no gap between the two.
  */
-import type { LogEntry, Slot } from '@kvd/paxos';
+import { rm } from 'node:fs/promises';
+import type { Slot } from '@kvd/paxos';
 import { reasonOf } from '@kvd/protocol';
 import type { LogStore, ReplicaStatus } from '@kvd/replica';
 import {
@@ -18,8 +19,8 @@ import {
   type PartName,
   type ReadItem,
 } from '@kvd/store';
-import { rm } from 'node:fs/promises';
-import type { Clock } from '../clock.js';
+import { type Fields, readLog } from '../basics.js';
+import { type Clock, every, type Timer } from '../clock.js';
 import type { LogReaders } from './log-readers.js';
 
 /** The files never take more than they leave free, either. */
@@ -38,20 +39,30 @@ const TURN_MS = 1_000;
 /** Time until the next attempt, when there was no room, or the disk failed. */
 const PAUSE_MS = 60_000;
 
-export interface KeptLogPorts {
-  /** A witness is at slot 0 for ever, and keeps nothing. */
-  readonly state: Pick<KvState, 'durable'>;
+/** The log of this replica, for those who copy it. */
+export interface OwnLog {
   readonly log: Pick<LogStore, 'read'>;
   /** The slots that the log on disk holds, and knows to be chosen. */
   readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
-  readonly readers: Pick<LogReaders, 'firstFrom'>;
   readonly version: string;
+}
+
+/** The block that says whose log follows. */
+export function originOf({ status, version }: OwnLog, firstSlot: Slot): Buffer {
+  const { clusterId, id: replicaId } = status();
+  return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
+}
+
+export interface KeptLogPorts extends OwnLog {
+  /** A witness is at slot 0 for ever, and keeps nothing. */
+  readonly state: Pick<KvState, 'durable'>;
+  readonly readers: Pick<LogReaders, 'firstFrom'>;
   readonly snapshotSlots: number;
   readonly freeBytes: () => number;
   readonly clock: Clock;
   readonly nowMs: () => number;
-  readonly tell: (event: string, fields: Readonly<Record<string, unknown>>) => void;
+  readonly tell: (event: string, fields: Fields) => void;
 }
 
 interface KeptPart extends PartName {
@@ -70,7 +81,7 @@ export class KeptLog {
   /** How far the log was in the last BEHIND_MS. */
   readonly #marks: { readonly slot: Slot; readonly atMs: number }[] = [];
   #notBeforeMs = 0;
-  #timer: { cancel(): void } | null = null;
+  #timer: Timer | null = null;
   #work: Promise<void> = Promise.resolve();
   #isStopped = false;
 
@@ -121,20 +132,13 @@ export class KeptLog {
   /** Goes on with what an earlier process has kept, and looks every second what there is to do. */
   async start(): Promise<void> {
     await this.#open();
-    this.#plan();
+    if (!this.#isStopped) this.#timer = every(this.#ports.clock, TURN_MS, () => (this.#work = this.#turn()));
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#timer?.cancel();
     await this.#work;
-  }
-
-  #plan(): void {
-    if (this.#isStopped) return;
-    this.#timer = this.#ports.clock.after(TURN_MS, () => {
-      this.#work = this.#turn().then(() => this.#plan());
-    });
   }
 
   async #open(): Promise<void> {
@@ -182,11 +186,7 @@ export class KeptLog {
   }
 
   #begin(slot: Slot): void {
-    const { status, version } = this.#ports;
-    const { clusterId, id: replicaId } = status();
-    this.#next = new PartBuilder(
-      encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot: slot }),
-    );
+    this.#next = new PartBuilder(originOf(this.#ports, slot));
     this.#nextSlot = slot;
   }
 
@@ -204,11 +204,11 @@ export class KeptLog {
 
   /** Copies what is new in the log. */
   async #gather(): Promise<void> {
-    const { state, held, status, snapshotSlots } = this.#ports;
+    const { state, log, held, status, snapshotSlots } = this.#ports;
     const { slot, revision, stateHash } = state.durable;
     const through = Math.min(slot, held().chosenThrough);
     while (this.#next !== null && this.#nextSlot <= through && !this.#isStopped) {
-      const entries = await this.#page(through);
+      const entries = await readLog(log, this.#nextSlot, through, PAGE_BYTES).catch(() => []);
       // The log has failed, or is being read again.
       if (entries[0]?.slot !== this.#nextSlot) return;
       for (const entry of entries) {
@@ -227,14 +227,6 @@ export class KeptLog {
       this.#next = this.#next.next();
       this.#parts.push({ ...part, bytes });
     }
-  }
-
-  #page(through: Slot): Promise<readonly LogEntry[]> {
-    return new Promise((resolve) => {
-      this.#ports.log.read(this.#nextSlot, through, PAGE_BYTES, (error, entries) =>
-        resolve(error === null ? entries : []),
-      );
-    });
   }
 
   async #forgetBefore(slot: Slot): Promise<void> {

@@ -2,7 +2,10 @@
  * Who copies the log of the cluster, and how far each one certainly is. All replicas know it, because an archive that comes
  * back may ask any of them.
  */
+import { readFileSync } from 'node:fs';
+import { rename, writeFile } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
+import { type Clock, every, type Timer } from '../clock.js';
 
 /** An archive that was away for longer takes a new base. */
 const AWAY_MS = 24 * 3_600_000;
@@ -19,13 +22,10 @@ export interface ReaderReport {
 }
 
 export class LogReaders {
-  readonly #nowMs: () => number;
   readonly #known = new Map<string, { readonly from: Slot; readonly atMs: number }>();
 
   /** @param nowMs a clock that never goes back */
-  constructor(nowMs: () => number) {
-    this.#nowMs = nowMs;
-  }
+  constructor(private readonly nowMs: () => number) {}
 
   /** The first slot from this one on that one of them still needs; Infinity: there is none. */
   firstFrom(slot: Slot): Slot {
@@ -43,13 +43,13 @@ export class LogReaders {
   }
 
   report(): readonly ReaderReport[] {
-    const nowMs = this.#nowMs();
+    const nowMs = this.nowMs();
     for (const [name, { atMs }] of this.#known) if (nowMs - atMs > AWAY_MS) this.#known.delete(name);
     return [...this.#known].map(([name, { from, atMs }]) => ({ name, from, agoMs: nowMs - atMs }));
   }
 
   hear(reports: readonly ReaderReport[]): void {
-    const nowMs = this.#nowMs();
+    const nowMs = this.nowMs();
     for (const { name, from, agoMs } of reports) {
       const atMs = nowMs - agoMs;
       if (atMs <= (this.#known.get(name)?.atMs ?? Number.NEGATIVE_INFINITY)) continue;
@@ -58,5 +58,66 @@ export class LogReaders {
       this.#known.set(name, { from, atMs });
     }
     for (const name of [...this.#known.keys()].slice(0, -READERS_MAX)) this.#known.delete(name);
+  }
+}
+
+const WRITE_MS = 5_000;
+
+interface Written {
+  readonly wallMs: number;
+  readonly readers: readonly ReaderReport[];
+}
+
+/**
+ * Remembers the readers over a restart: reads their file, and writes it from now on. What is in it may be old: then more
+ * of the log is kept.
+ */
+export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer {
+  try {
+    const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as Written;
+    const sinceMs = Math.max(0, Date.now() - wallMs);
+    known.hear(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
+  } catch {
+    // There is none, or it is cut short: the other replicas tell.
+  }
+  let written = '[]';
+  return every(clock, WRITE_MS, async () => {
+    const readers = known.report();
+    const places = JSON.stringify(readers.map(({ name, from }) => [name, from]));
+    if (places === written) return;
+    try {
+      await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies Written));
+      await rename(`${path}.new`, path);
+      written = places;
+    } catch {
+      // The disk is full, or worse. Others tell.
+    }
+  });
+}
+
+// How much of what was sent to a reader of the log is certainly on its disk: what it got lately may be lost with it.
+
+/** `kvctl archive run` writes what it got every few seconds. */
+const UNSAVED_MS = 30_000;
+const STEP_MS = 1_000;
+
+export class ReaderPlace {
+  /** The slots that came next at these times, ascending. */
+  readonly #marks: { readonly next: Slot; readonly atMs: number }[];
+
+  constructor(first: Slot, nowMs: number) {
+    this.#marks = [{ next: first, atMs: nowMs }];
+  }
+
+  /** Call it while the reader takes what is sent: where its disk is full, time alone saves nothing. */
+  onTaken(next: Slot, nowMs: number): void {
+    const marks = this.#marks;
+    if (nowMs - (marks.at(-1)?.atMs ?? 0) >= STEP_MS) marks.push({ next, atMs: nowMs });
+    while (marks.length > 1 && nowMs - (marks[1]?.atMs ?? nowMs) >= UNSAVED_MS) marks.shift();
+  }
+
+  /** The archive has everything before this slot. */
+  get saved(): Slot {
+    return this.#marks[0]?.next ?? 1;
   }
 }

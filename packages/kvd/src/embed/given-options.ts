@@ -2,16 +2,16 @@
  * Reads the options of a replica inside a program. They are those of the option table, in camelCase. Lists may be
  * given as arrays, and `ID=HOST:PORT,…` as an object.
  */
+import { readFileSync } from 'node:fs';
 import { nearest } from '@kvd/protocol';
 import { type Patience, untilItAnswers } from '@kvd/store';
-import { readFileSync } from 'node:fs';
-import path from 'node:path';
-import { EXIT, StartError } from '../exit-codes.js';
+import { badUsage, type StartError } from '../exit-codes.js';
 import { isUnspecified, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionName } from '../options/option-table.js';
 import { type Found, type KvdOptions, readOptions } from '../options/options.js';
 import type { GivenOptions } from './messages.js';
+import path from 'node:path';
 
 const BY_CAMEL_CASE: ReadonlyMap<string, OptionName> = new Map(
   OPTION_NAMES.map((name) => [inCamelCase(name), name]),
@@ -47,7 +47,7 @@ function inCamelCase(name: string): string {
 function unknownOption(name: string): StartError {
   const meant = nearest(inCamelCase(name), [...BY_CAMEL_CASE.keys(), 'log']);
   const hint = meant === undefined ? '' : `; did you mean '${meant}'?`;
-  return new StartError(EXIT.badUsage, `startReplica has no option '${name}'${hint}`);
+  return badUsage(`startReplica has no option '${name}'${hint}`);
 }
 
 /** Writes a list as text, as a flag has it. */
@@ -68,8 +68,7 @@ function plain(name: OptionName, value: unknown): unknown {
  */
 function addWhatFollows(options: Map<string, unknown>): void {
   const data = options.get('data');
-  if (data === undefined)
-    throw new StartError(EXIT.badUsage, `--data is missing: ${OPTION_TABLE.data.allowed}`);
+  if (data === undefined) throw badUsage(`--data is missing: ${OPTION_TABLE.data.allowed}`);
   if (typeof data !== 'string') return;
   const used = identityIn(expandHome(data));
   const isAlone = !options.has('peers') && !options.has('join');
@@ -80,10 +79,7 @@ function addWhatFollows(options: Map<string, unknown>): void {
   if (address !== undefined) options.set('advertise', address);
   if (used !== null) return;
   if (listen !== undefined && address === undefined)
-    throw new StartError(
-      EXIT.badUsage,
-      `--listen ${listen} is not an address that others can connect to: give --advertise too`,
-    );
+    throw badUsage(`--listen ${listen} is not an address that others can connect to: give --advertise too`);
   options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
 }
 

@@ -3,13 +3,14 @@
  * program. It does what the program says by IPC, and ends when the program does, however that ends.
  */
 import type { OnWait } from '@kvd/store';
+import { messageOf } from '../basics.js';
 import type { Daemon } from '../daemon.js';
 import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
 import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
 import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from '../program.js';
-import { EphemeralData } from '../storage/ephemeral-data.js';
 import { startOnceFree } from '../start-once-free.js';
+import { EphemeralData } from '../storage/ephemeral-data.js';
 import { asGiven, readGivenOptions } from './given-options.js';
 import type { FromReplica, GivenOptions, ToReplica } from './messages.js';
 import { ProgramPipe } from './program-pipe.js';
@@ -29,7 +30,7 @@ async function fail(exitCode: ExitCode, reason: string): Promise<never> {
 }
 
 function failWith(error: unknown): Promise<never> {
-  const reason = error instanceof Error ? error.message : String(error);
+  const reason = messageOf(error);
   return fail(error instanceof StartError ? error.exitCode : EXIT.internal, reason);
 }
 

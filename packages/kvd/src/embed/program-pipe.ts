@@ -6,8 +6,9 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
-import path from 'node:path';
+import { listen, messageOf } from '../basics.js';
 import type { UpgradeHandler } from '../http/http-server.js';
+import path from 'node:path';
 
 /** macOS has room for 103 bytes in the address of a socket, and Linux for 107. */
 const PATH_BYTES_MAX = 100;
@@ -49,7 +50,7 @@ export class ProgramPipe {
     server.on('upgrade', onClient);
     if (process.platform === 'win32') {
       const pipe = `\\\\.\\pipe\\kvd-${randomBytes(16).toString('hex')}`;
-      await listen(server, pipe);
+      await listen(server, { path: pipe });
       return new ProgramPipe(server, pipe, null);
     }
     const reasons: string[] = [];
@@ -61,10 +62,10 @@ export class ProgramPipe {
         rmSync(folder, { recursive: true, force: true });
         // This fails if another program made the folder first. So the folder is ours.
         mkdirSync(folder, { mode: 0o700 });
-        await listen(server, pipe);
+        await listen(server, { path: pipe });
         return new ProgramPipe(server, pipe, folder);
       } catch (error) {
-        reasons.push(error instanceof Error ? error.message : String(error));
+        reasons.push(messageOf(error));
       }
     }
     throw new Error(`there is no place for the pipe to the program: ${reasons.join('; ')}`);
@@ -78,14 +79,4 @@ export class ProgramPipe {
     this.#server.close();
     if (this.#folder !== null) rmSync(this.#folder, { recursive: true, force: true });
   }
-}
-
-function listen(server: Server, pipe: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', reject);
-    server.listen(pipe, () => {
-      server.off('error', reject);
-      resolve();
-    });
-  });
 }

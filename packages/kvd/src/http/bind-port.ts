@@ -1,6 +1,7 @@
 /** Binds the port of a replica, and says why when that fails. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Trace } from '@kvd/replica';
-import { EXIT, StartError } from '../exit-codes.js';
+import { badUsage, EXIT, StartError } from '../exit-codes.js';
 import { formatAddress, type HostPort } from '../options/addresses.js';
 import type { HttpServer } from './http-server.js';
 
@@ -30,7 +31,7 @@ export async function bindPort(
       if (performance.now() - startMs >= (WAITS_MS.get(code) ?? 0)) throw startError(error, code, where);
       const event = code === 'EAI_AGAIN' ? 'own-name-unknown' : 'own-address-missing';
       trace.event('warn', event, { host: where.host, reason: String(error) });
-      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+      await sleep(PAUSE_MS);
     }
   }
 }
@@ -38,5 +39,5 @@ export async function bindPort(
 function startError(cause: unknown, code: string, where: HostPort): StartError {
   const address = formatAddress(where);
   if (code === 'EADDRINUSE') return new StartError(EXIT.portTaken, `${address} is taken by another process`);
-  return new StartError(EXIT.badUsage, `cannot listen on ${address}: ${code}`, { cause });
+  return badUsage(`cannot listen on ${address}: ${code}`, { cause });
 }

@@ -12,8 +12,9 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { ANY_TOKEN, KvdError, type TokenId } from '@kvd/protocol';
+import type { Trace } from '@kvd/replica';
 import { RefusalLog } from '@kvd/transport';
-import { Shares } from '../basics.js';
+import { listen, messageOf, Shares } from '../basics.js';
 import type { Connections } from '../network/connections.js';
 import type { HostPort } from '../options/addresses.js';
 import { tokenOf } from '../rights/identity.js';
@@ -21,9 +22,9 @@ import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
 import { type AdmissionRules, admitRequest, whyNoWebSocket } from './admission.js';
-import { Gate } from './gate.js';
+import { Gate } from './body.js';
 import { allOver, Exchange, Line } from './line.js';
-import { badHttp, type Refusal, refuse } from './refuse.js';
+import { badHttp, type Refusal, refuse, refusePlain } from './refuse.js';
 import { answerTo, sendAnswer } from './respond.js';
 import { type HttpTargets, route } from './router.js';
 import { turnOfLongAnswers } from './turns.js';
@@ -107,11 +108,7 @@ export interface HttpServerPorts {
   readonly connections?: Connections;
   /** The name of a token, for the log. Absent: none is known here. */
   readonly nameOf?: (token: TokenId) => string;
-  readonly log: (
-    level: 'debug' | 'warn' | 'error',
-    event: string,
-    fields: Readonly<Record<string, unknown>>,
-  ) => void;
+  readonly log: Trace['event'];
 }
 
 export class HttpServer {
@@ -169,7 +166,7 @@ export class HttpServer {
       certificates,
       handshakeMs: this.#limits.headersMs,
       log: this.#ports.log,
-      refuse: (socket, message) => refuse(socket, [400, 'Bad Request', 'KVD_BAD_REQUEST', message]),
+      refuse: refusePlain,
     });
   }
 
@@ -189,22 +186,12 @@ export class HttpServer {
   }
 
   /** Binds the port. Resolves with the IP address and port, or rejects with Node's error (EADDRINUSE, …). */
-  listen({ host, port }: HostPort): Promise<HostPort> {
-    return new Promise((resolve, reject) => {
-      this.#server.once('error', reject);
-      this.#server.listen({ host, port, backlog: 1_024 }, () => {
-        this.#server.off('error', reject);
-        this.#server.on('error', (error) => {
-          this.#ports.log('error', 'server-socket-failed', { reason: error.message });
-        });
-        const bound = this.#server.address();
-        resolve(
-          typeof bound === 'object' && bound !== null
-            ? { host: bound.address, port: bound.port }
-            : { host, port },
-        );
-      });
-    });
+  async listen({ host, port }: HostPort): Promise<HostPort> {
+    const bound = await listen(this.#server, { host, port, backlog: 1_024 });
+    this.#server.on('error', (error) =>
+      this.#ports.log('error', 'server-socket-failed', { reason: error.message }),
+    );
+    return { host: bound.address, port: bound.port };
   }
 
   /** Accepts no more connections, and closes the present ones after their answers, or after `graceMs`. */
@@ -327,7 +314,7 @@ export class HttpServer {
 
   #fail(request: IncomingMessage, response: ServerResponse, error: unknown): void {
     const known = error instanceof KvdError;
-    const reason = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     const stack = !known && error instanceof Error ? { stack: error.stack } : {};
     this.#ports.log(known ? 'debug' : 'error', 'http-request-failed', {
       method: request.method,

@@ -13,15 +13,14 @@ import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Slot } from '@kvd/paxos';
 import { KvdError, type Refusal, type Request, type Response, type TokenId } from '@kvd/protocol';
-import type { LogStore, ReplicaStatus } from '@kvd/replica';
 import { encodeLogItem, type KvState, LOG_MAGIC } from '@kvd/store';
-import type { KeptLog } from '../archive/kept-log.js';
-import type { LogReaders } from '../archive/log-readers.js';
-import { ReaderPlace } from '../archive/reader-place.js';
+import { type KeptLog, originOf, type OwnLog } from '../archive/kept-log.js';
+import { type LogReaders, ReaderPlace } from '../archive/log-readers.js';
 import { readLog } from '../basics.js';
+import { every, systemClock } from '../clock.js';
+import { ONLY_LOOK } from './member-routes.js';
 import { type Call, mustBe } from './call.js';
 import { drained, writePiece } from './json-lines.js';
-import { ONLY_LOOK } from './member-routes.js';
 import { COMMON_HEADERS } from './respond.js';
 import { mustHave, NEXT_TO_NOTHING } from './snapshot-routes.js';
 import { turnOfLongAnswers } from './turns.js';
@@ -34,17 +33,14 @@ const POLL_MS = 50;
 const ASK_MS = 1_000;
 const ASK_TIMEOUT_MS = 5_000;
 
-export interface LogPorts {
+export interface LogPorts extends OwnLog {
   /** Null when this replica keeps no state. */
   readonly state: Pick<KvState, 'durable'> | null;
-  readonly log: Pick<LogStore, 'read'>;
-  /** The slots that the log on disk holds, and knows to be chosen. */
-  readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
+
   /** Chosen slots that were cut from the log and are kept for archives. */
   readonly kept: Pick<KeptLog, 'has' | 'read'>;
   readonly readers: Pick<LogReaders, 'isAt' | 'placeOf'>;
-  readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId'>;
-  readonly version: string;
+
   /** Sends a request of this process itself. */
   readonly ask: (request: Request) => Promise<Response>;
   /** Why the token may not read the log any more; null: it may. */
@@ -115,21 +111,13 @@ class LogStream {
 
   async run(): Promise<void> {
     const { response } = this;
-    let asking = false;
-    const timer = setInterval(() => {
-      this.note();
-      if (asking) return;
-      asking = true;
-      void this.#ask().finally(() => {
-        asking = false;
-      });
-    }, ASK_MS);
+    const timers = [every(systemClock, ASK_MS, this.note), every(systemClock, ASK_MS, () => this.#ask())];
     try {
       this.note();
       void this.#ask();
       while (!response.destroyed && (await this.#sendMore()));
     } finally {
-      clearInterval(timer);
+      for (const timer of timers) timer.cancel();
       // Ends the connection: a client that wants to go on asks again, and is told why it gets nothing.
       response.destroy();
     }
@@ -142,7 +130,8 @@ class LogStream {
     const { cutThrough, chosenThrough } = ports.held();
     this.place.onTaken(this.next, performance.now());
     if (this.next <= cutThrough) return this.#sendKept();
-    if (!this.#isIntroduced) this.#introduce();
+    if (!this.#isIntroduced) response.write(originOf(ports, this.next));
+    this.#isIntroduced = true;
     const through = Math.min(slot, chosenThrough);
     const isMore = this.next <= through;
     if (isMore) {
@@ -164,15 +153,6 @@ class LogStream {
     if (isMore) await turnOfLongAnswers();
     else await sleep(POLL_MS);
     return true;
-  }
-
-  #introduce(): void {
-    const { status, version } = this.ports;
-    const { id: replicaId, clusterId } = status();
-    this.response.write(
-      encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot: this.next }),
-    );
-    this.#isIntroduced = true;
   }
 
   /** Sends a part of what the log does not hold any more. Returns false when there is none. */

@@ -3,6 +3,8 @@
  * failed, and the replica with it.
  */
 import { readdirSync, readFileSync } from 'node:fs';
+import type { Fields } from '../basics.js';
+import { type Clock, every, type Timer } from '../clock.js';
 import { DEFAULT_HTTP_LIMITS } from './http-server.js';
 
 /**
@@ -34,4 +36,21 @@ export function openFiles(): number {
 export function connectionsFor(filesMax: number, ports = 1): number {
   const forStores = Math.min(STORE_FILES, Math.ceil(filesMax / 2));
   return Math.min(DEFAULT_HTTP_LIMITS.connections, Math.floor((filesMax - forStores) / ports));
+}
+
+const WATCH_MS = 30_000;
+/** The share of the limit above which it warns. */
+const SHARE_MAX = 0.95;
+
+/** Says in the log when the process has hardly any open file left. Then connections end without a word. */
+export function watchOpenFiles(
+  clock: Clock,
+  warn: (fields: Fields) => void,
+  counts = () => ({ open: openFiles(), max: openFilesMax() }),
+): Timer {
+  return every(clock, WATCH_MS, () => {
+    const { open, max } = counts();
+    if (open > SHARE_MAX * max)
+      warn({ open, max, reason: `${open} of ${max} open files are in use: raise ulimit -n` });
+  });
 }

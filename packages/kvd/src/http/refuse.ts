@@ -9,13 +9,10 @@ import { errorAnswer } from './respond.js';
 /** `phrase` stands behind the status. Many WebSocket clients show nothing else of such an answer. */
 export type Refusal = readonly [status: number, phrase: string, code: ErrorCode, message: string];
 
-const NO_HTTP: Refusal = [400, 'Bad Request', 'KVD_BAD_REQUEST', 'this is not an HTTP request'];
+const badRequest = (message: string): Refusal => [400, 'Bad Request', 'KVD_BAD_REQUEST', message];
 /** What to answer, by the code of Node's error. */
 const CAUSES = new Map<string, Refusal>([
-  [
-    'HPE_INVALID_URL',
-    [400, 'Bad Request', 'KVD_BAD_REQUEST', 'bytes of a key that are not ASCII must be percent-encoded'],
-  ],
+  ['HPE_INVALID_URL', badRequest('bytes of a key that are not ASCII must be percent-encoded')],
   [
     'HPE_HEADER_OVERFLOW',
     [431, 'Request Header Fields Too Large', 'KVD_TOO_LARGE', 'path and headers are too long'],
@@ -28,7 +25,7 @@ const CAUSES = new Map<string, Refusal>([
 
 /** The refusal of bytes that node:http could not read as a request. */
 export function badHttp({ code = '' }: NodeJS.ErrnoException): Refusal {
-  return CAUSES.get(code) ?? NO_HTTP;
+  return CAUSES.get(code) ?? badRequest('this is not an HTTP request');
 }
 
 export function refuse(socket: Duplex, [status, phrase, code, message]: Refusal): void {
@@ -38,4 +35,9 @@ export function refuse(socket: Duplex, [status, phrase, code, message]: Refusal)
     [...head, `Content-Length: ${Buffer.byteLength(body)}`, 'Connection: close', '', body].join('\r\n'),
   );
   setTimeout(() => socket.destroy(), 1_000).unref();
+}
+
+/** Refuses a connection without TLS. */
+export function refusePlain(socket: Duplex, message: string): void {
+  refuse(socket, badRequest(message));
 }

@@ -36,6 +36,7 @@ import {
   setChaos,
   statusJson,
 } from './admin-routes.js';
+import { members } from './member-routes.js';
 import { getAuth, postAuth } from './auth-routes.js';
 import { Call } from './call.js';
 import { folders } from './folder-routes.js';
@@ -46,7 +47,6 @@ import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from '
 import type { LiveStreams } from './live-routes.js';
 import type { LocalRoutes } from './local-routes.js';
 import type { LogStreams } from './log-routes.js';
-import { members } from './member-routes.js';
 import { pageAnswer } from './page-routes.js';
 import { findRevisions } from './query-times.js';
 import { percentDecode, splitKey } from './query.js';
@@ -240,7 +240,7 @@ function find(path: string): readonly [Route | undefined, string] {
 }
 
 /** @param method as in the request, with GET for HEAD */
-export function needsOfRoute(method: string, path: string): readonly Need[] {
+function needsOfRoute(method: string, path: string): readonly Need[] {
   // Everybody may ask whether rights are on.
   if (path === '/v1/auth' && method === 'GET') return NOTHING;
   const [route] = find(path);

@@ -9,8 +9,8 @@ import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js
 import type { KvdOptions } from '../options/options.js';
 import type { Certificates } from '../tls/certificates.js';
 import { TlsPort } from '../tls/tls-port.js';
-import { refuse } from './refuse.js';
-import { type Answer, jsonAnswer, sendAnswer } from './respond.js';
+import { refuse, refusePlain } from './refuse.js';
+import { type Answer, jsonAnswer, OK, sendAnswer } from './respond.js';
 
 /** Most starts are over by then, and the port is never opened twice. */
 const OPENS_AFTER_MS = 2_000;
@@ -41,7 +41,7 @@ export class StartDoor {
     server.maxConnections = CONNECTIONS_MAX;
     server.on('request', (request, response) => {
       const isLive = /^\/livez(\?|$)/.test(request.url ?? '');
-      sendAnswer(request, response, isLive ? jsonAnswer(200, { status: 'ok' }) : this.#answer());
+      sendAnswer(request, response, isLive ? OK : this.#answer());
     });
     server.on('upgrade', (_request, socket) => {
       socket.on('error', () => undefined);
@@ -53,7 +53,7 @@ export class StartDoor {
         certificates,
         handshakeMs: HANDSHAKE_MS,
         log: (level, event, fields) => trace.event(level, event, fields),
-        refuse: (socket, message) => refuse(socket, [400, 'Bad Request', 'KVD_BAD_REQUEST', message]),
+        refuse: refusePlain,
       });
     this.#tls?.guard(server);
     const where = placeOf(options);

@@ -4,7 +4,8 @@
  * asked lately.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
-import type { Clock } from '../clock.js';
+import type { Fields } from '../basics.js';
+import type { Clock, Timer } from '../clock.js';
 import type { WorkRecorder } from './work-recorder.js';
 
 /** Takes the events. It must not block, and may drop what it cannot send. */
@@ -19,7 +20,7 @@ export interface LiveMeans {
   readonly clock: Clock;
   readonly nowMs: () => number;
   /** The event `replica` without its first fields, as of now. */
-  readonly describe: () => Readonly<Record<string, unknown>>;
+  readonly describe: () => Fields;
 }
 
 const STEPS_MS = 100;
@@ -40,8 +41,8 @@ export class LiveHub {
   readonly #heardMs = new Map<number, number>();
   /** The replicas that want to know of our work, and until when. */
   readonly #askers = new Map<number, number>();
-  #stepsTimer: { cancel(): void } | null = null;
-  #statusTimer: { cancel(): void } | null = null;
+  #stepsTimer: Timer | null = null;
+  #statusTimer: Timer | null = null;
   #lastStatus = '';
 
   constructor(means: LiveMeans) {

@@ -1,9 +1,51 @@
 /**
  * Measures how much of its machine this process uses, for the console. Nothing is measured while nobody asks.
  */
+import { readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { freeBytes } from '../storage/storage-guard.js';
-import { DirectorySize } from './directory-size.js';
+
+// Measures how many bytes the files of a directory have, now and then and in the background.
+
+/** A directory may have thousands of files. */
+const FRESH_MS = 10_000;
+
+export class DirectorySize {
+  readonly #path: string;
+  #bytes = 0;
+  #measuredAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(path: string) {
+    this.#path = path;
+  }
+
+  /** The size that was measured last; 0 before the first time. */
+  read(nowMs: number): number {
+    if (nowMs - this.#measuredAtMs >= FRESH_MS) {
+      this.#measuredAtMs = nowMs;
+      void this.#measure();
+    }
+    return this.#bytes;
+  }
+
+  async #measure(): Promise<void> {
+    try {
+      let bytes = 0;
+      for (const entry of await readdir(this.#path, { recursive: true, withFileTypes: true })) {
+        if (!entry.isFile()) continue;
+        // LevelDB may have deleted the file meanwhile.
+        bytes += await stat(join(entry.parentPath, entry.name)).then(
+          ({ size }) => size,
+          () => 0,
+        );
+      }
+      this.#bytes = bytes;
+    } catch {
+      // The file is gone or cannot be read. Errors are reported by the code that needs it.
+    }
+  }
+}
 
 export interface Load {
   /** Share of one core that was used since the last reading. */

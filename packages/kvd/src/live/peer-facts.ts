@@ -4,7 +4,7 @@
  * will take, and the log is kept for an archive that may come here next.
  */
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
-import type { Clock } from '../clock.js';
+import type { Clock, Timer } from '../clock.js';
 
 export interface PeerFactsPorts {
   /** The replicas that are connected now. */
@@ -43,7 +43,7 @@ const ROUND_TRIP_MS_MAX = 1_000;
 export class PeerFacts {
   readonly #ports: PeerFactsPorts;
   readonly #known = new Map<number, Facts>();
-  #timer: { cancel(): void } | null = null;
+  #timer: Timer | null = null;
 
   constructor(ports: PeerFactsPorts) {
     this.#ports = ports;

@@ -1,7 +1,9 @@
 /** Reads from the log what slots hold, without the values of keys. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/replica';
+import { readLog } from '../basics.js';
 import { turnOfLongAnswers } from '../http/turns.js';
 import type { SlotTimes } from './slot-times.js';
 
@@ -43,7 +45,7 @@ export class SlotReader {
       if (contents.size > next - fromSlot) continue;
       if (!isComing) break;
       pauses += 1;
-      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+      await sleep(PAUSE_MS);
     }
     return contents;
   }
@@ -89,7 +91,7 @@ export class SlotReader {
   /** Reads one page at a time, so that requests go on in between. */
   async *#entries(fromSlot: number, throughSlot: number): AsyncGenerator<LogEntry> {
     for (let next = fromSlot; next <= throughSlot; ) {
-      const page = await this.#page(next, throughSlot);
+      const page = await readLog(this.#log, next, throughSlot, PAGE_BYTES);
       if (page.length === 0) return;
       next += page.length;
       for (const entry of page) {
@@ -97,15 +99,6 @@ export class SlotReader {
         await turnOfLongAnswers();
       }
     }
-  }
-
-  #page(fromSlot: number, throughSlot: number): Promise<readonly LogEntry[]> {
-    return new Promise((resolve, reject) => {
-      this.#log.read(fromSlot, throughSlot, PAGE_BYTES, (error, entries) => {
-        if (error === null) resolve(entries);
-        else reject(error);
-      });
-    });
   }
 }
 

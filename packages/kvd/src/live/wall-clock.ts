@@ -10,7 +10,7 @@ export interface Clocks {
   readonly steadyMs: () => number;
 }
 
-const SYSTEM: Clocks = { wallMs: () => Date.now(), steadyMs: () => performance.now() };
+export const SYSTEM: Clocks = { wallMs: () => Date.now(), steadyMs: () => performance.now() };
 
 export class WallClock {
   #offsetMs: number;

@@ -1,13 +1,13 @@
 /** Links to single replicas that were cut on purpose. Each mends by itself, whoever cut it may be gone by then. */
 import type { ReplicaId } from '@kvd/paxos';
 import type { PeerMesh } from '@kvd/transport';
-import type { Clock } from '../clock.js';
+import type { Clock, Timer } from '../clock.js';
 
 export class Cuts {
   readonly #mesh: Pick<PeerMesh, 'cutPeers'>;
   readonly #clock: Clock;
   /** The timer that mends each link. */
-  readonly #timers = new Map<ReplicaId, { cancel(): void }>();
+  readonly #timers = new Map<ReplicaId, Timer>();
 
   constructor(mesh: Pick<PeerMesh, 'cutPeers'>, clock: Clock) {
     this.#mesh = mesh;

@@ -9,7 +9,7 @@ import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 import { KvdError } from '@kvd/protocol';
 import type { Fields } from '../basics.js';
-import type { Clock } from '../clock.js';
+import type { Clock, Timer } from '../clock.js';
 
 const KVCTL = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
 /** Time without a request after which the process of kvctl ends. */
@@ -19,7 +19,7 @@ export class LocalCluster {
   readonly #directory: string;
   readonly #clock: Clock;
   #control: Control | null = null;
-  #idle: { cancel(): void } | null = null;
+  #idle: Timer | null = null;
 
   constructor(directory: string, clock: Clock) {
     this.#directory = directory;

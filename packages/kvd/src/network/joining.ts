@@ -2,12 +2,14 @@
  * Asks other replicas which cluster they belong to, and who its members are. The answers only say which replicas to
  * talk to. The members themselves are in the log.
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { foundingMembers, namesMembers } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
-import * as v from 'valibot';
+import { messageOf } from '../basics.js';
 import { describePeers, type Founder, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpAnswer, httpGet, NoTlsError } from './http-get.js';
+import * as v from 'valibot';
 
 const ANSWER_MS_MAX = 2_000;
 const BACK_OFF_MIN_MS = 100;
@@ -92,7 +94,7 @@ async function askUntil<T>(
     const cluster = await askAll(addresses, tell, certificates);
     const judged = cluster === null ? null : judge(cluster);
     if (judged !== null || performance.now() + backOffMs > endMs) return judged;
-    await new Promise((resolve) => setTimeout(resolve, backOffMs));
+    await sleep(backOffMs);
   }
 }
 
@@ -110,7 +112,7 @@ export async function askAll(
     try {
       answers.set(address, await ask(address, certificates));
     } catch (error) {
-      tell(address, error instanceof Error ? error.message : String(error));
+      tell(address, messageOf(error));
     }
   });
   await Promise.all(asked);

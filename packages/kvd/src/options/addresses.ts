@@ -114,7 +114,7 @@ export function parsePeers(text: string): Founder[] {
  * Parses `2=127.0.0.1:25001,3=127.0.0.1:25002` and sorts the entries by id.
  * @throws Error naming the entry that is malformed or given twice
  */
-export function parseDial(text: string): { readonly id: number; readonly address: string }[] {
+export function parseDial(text: string): PeerAddress[] {
   const replicas = parsePeers(text);
   if (replicas.some(({ role }) => role === 'witness')) throw new Error('only --peers says who is a witness');
   return replicas.map(({ id, address }) => ({ id, address }));

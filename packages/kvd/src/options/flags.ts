@@ -1,9 +1,9 @@
 /** Reads the flags of the command line, and prints --help. option-table.ts defines the options. */
 import { nearest } from '@kvd/protocol';
 import type { Argv } from 'yargs';
-import yargs from 'yargs';
-import { EXIT, StartError } from '../exit-codes.js';
+import { badUsage } from '../exit-codes.js';
 import { helpText, isList, OPTION_NAMES, OPTION_TABLE, type OptionName } from './option-table.js';
+import yargs from 'yargs';
 
 const HELP_COLUMNS = 80;
 const MAIN_GROUP = 'Options:';
@@ -85,14 +85,14 @@ export async function readFlags(
   let text = '';
   const parsed = await parser.parseAsync([...argv], {}, (error, _argv, output) => {
     text = output;
-    if (error !== undefined && error !== null) throw new StartError(EXIT.badUsage, withMeant(error.message));
+    if (error !== undefined && error !== null) throw badUsage(withMeant(error.message));
   });
   if (parsed['help'] === true || parsed['version'] === true) return text;
   const flags = new Map<string, string>();
   for (const name of [...OPTION_NAMES, 'config']) {
     const given = parsed[name];
     const value = Array.isArray(given) && isList(name) ? given.join(',') : given;
-    if (Array.isArray(value)) throw new StartError(EXIT.badUsage, `--${name} is given ${value.length} times`);
+    if (Array.isArray(value)) throw badUsage(`--${name} is given ${value.length} times`);
     if (typeof value === 'string') flags.set(name, value);
   }
   addFailRate(flags, parsed['f']);
@@ -103,7 +103,7 @@ export async function readFlags(
 function addFailRate(flags: Map<string, string>, given: unknown): void {
   if (given === undefined) return;
   if (typeof given !== 'string' || flags.has('chaos-fail-rate'))
-    throw new StartError(EXIT.badUsage, '-f is short for --chaos-fail-rate: give one of them, once');
+    throw badUsage('-f is short for --chaos-fail-rate: give one of them, once');
   flags.set('chaos-fail-rate', String(given || FAIL_RATE));
 }
 

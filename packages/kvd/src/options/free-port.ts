@@ -1,5 +1,7 @@
 /** Port 0 in the replica's own address stands for any free port. It is found before the options are read. */
+import { once } from 'node:events';
 import { createServer } from 'node:net';
+import { listen } from '../basics.js';
 
 /** The options that name the replica's own address. */
 const OWN_ADDRESS = ['listen', 'advertise'] as const;
@@ -30,14 +32,9 @@ export async function withFreePort(
 }
 
 /** The port is free now, and the system gives it to nobody else for a while. */
-function freePort(): Promise<number> {
-  return new Promise((resolve, reject) => {
-    const server = createServer();
-    server.once('error', reject);
-    server.listen(0, () => {
-      const address = server.address();
-      const port = typeof address === 'object' && address !== null ? address.port : 0;
-      server.close(() => resolve(port));
-    });
-  });
+async function freePort(): Promise<number> {
+  const server = createServer();
+  const { port } = await listen(server, { port: 0 });
+  await once(server.close(), 'close');
+  return port;
 }

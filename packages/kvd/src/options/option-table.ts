@@ -11,9 +11,8 @@ import {
   REQUEST_BYTES_MAX,
 } from '@kvd/protocol';
 import type { PaxosRole } from '@kvd/replica';
-import * as v from 'valibot';
+import { integerIn, messageOf, MIB } from '../basics.js';
 import {
-  type Founder,
   formatAddress,
   type HostPort,
   parseAddress,
@@ -25,6 +24,7 @@ import {
 } from './addresses.js';
 import { expandHome } from './home-path.js';
 import { parseHostName, parseOrigin } from './names.js';
+import * as v from 'valibot';
 
 /** Wraps a parser, and refuses addresses that nobody can connect to. */
 function reachable<T>(
@@ -52,9 +52,9 @@ export interface OptionSpec<T = unknown> {
   /** The type in a configuration file: a number, true or false, a string, or an array of strings. */
   readonly kind: 'number' | 'switch' | 'text' | 'list';
   readonly schema: v.GenericSchema<unknown, T>;
-  readonly fallback?: T;
+  readonly fallback?: T | undefined;
   /** Describes the default when it depends on other options. */
-  readonly otherwise?: string;
+  readonly otherwise?: string | undefined;
 }
 
 export const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
@@ -67,14 +67,13 @@ function integer(
   fallback?: number,
   otherwise?: string,
 ): OptionSpec<number> {
-  const schema = v.pipe(v.number(), v.integer(), v.minValue(min), v.maxValue(max));
   return {
     describe,
     allowed: `an integer from ${min} to ${max}`,
     kind: 'number',
-    schema,
-    ...(fallback !== undefined && { fallback }),
-    ...(otherwise !== undefined && { otherwise }),
+    schema: integerIn(min, max),
+    fallback,
+    otherwise,
   };
 }
 
@@ -89,7 +88,7 @@ function parsedBy<I, T>(parse: (given: I) => T): v.RawTransformAction<I, T> {
     try {
       return parse(dataset.value);
     } catch (error) {
-      addIssue({ message: error instanceof Error ? error.message : String(error) });
+      addIssue({ message: messageOf(error) });
       return NEVER;
     }
   });
@@ -103,16 +102,27 @@ function parsed<T>(
   fallback?: T,
   otherwise?: string,
 ): OptionSpec<T> {
-  const schema = v.pipe(v.string(), parsedBy(parse));
   return {
     describe,
     allowed,
     kind: 'text',
-    schema,
-    ...(fallback !== undefined && { fallback }),
-    ...(otherwise !== undefined && { otherwise }),
+    schema: v.pipe(v.string(), parsedBy(parse)),
+    fallback,
+    otherwise,
   };
 }
+
+const file = (describe: string): OptionSpec<string> => parsed(describe, 'the path of a file', parsePath);
+
+/** An address that others connect to. */
+const advertised = (describe: string, otherwise: string): OptionSpec<HostPort> =>
+  parsed(
+    describe,
+    'HOST:PORT',
+    reachable(parseAddress, (address) => [formatAddress(address)]),
+    undefined,
+    otherwise,
+  );
 
 /** An option that may be given several times, or once with a list. */
 function list(
@@ -134,13 +144,19 @@ function parseLevel(text: string): (typeof LOG_LEVELS)[number] {
   return level;
 }
 
-/** Parses one of two words. */
-function oneOf<A extends string, B extends string>(a: A, b: B): (text: string) => A | B {
-  return (text) => {
-    const word = [a, b].find((known) => known === text);
+/** An option that is one of two words. */
+function either<const Word extends string>(
+  describe: string,
+  words: readonly [Word, Word],
+  fallback?: NoInfer<Word>,
+  otherwise?: string,
+): OptionSpec<Word> {
+  const parse = (text: string): Word => {
+    const word = words.find((known) => known === text);
     if (word === undefined) throw new Error(`"${text}" is neither`);
     return word;
   };
+  return parsed(describe, words.join(' or '), parse, fallback, otherwise);
 }
 
 /** @throws Error for an unknown role, or one that is given twice */
@@ -161,38 +177,28 @@ function parsePath(text: string): string {
 
 export const CHAOS_MS_MAX = 3_600_000;
 export const DAY_MS = 86_400_000;
-export const MIB = 1024 ** 2;
 
 export const OPTION_TABLE = {
   id: integer('give this replica a number, unique in the cluster', 1, REPLICA_ID_MAX),
   data: parsed('keep the data in this directory', 'the path of a directory', parsePath),
-  peers: parsed<readonly Founder[]>(
+  peers: parsed(
     'found a cluster of these members, ID=HOST:PORT,…; a witness ends in /witness; later starts only take addresses from it',
     'a list ID=HOST:PORT,…, where the entry of a witness ends in /witness',
     reachable(parsePeers, addressesOfAll),
   ),
-  join: parsed<readonly string[]>(
+  join: parsed(
     'join the cluster of these replicas, HOST:PORT,…, and wait to be made a member',
     'a list HOST:PORT,…',
     reachable(parseAddresses, (addresses) => addresses),
   ),
-  listen: parsed<HostPort>('bind to this HOST:PORT', 'HOST:PORT', parseAddress, undefined, 'its own address'),
-  advertise: parsed<HostPort>(
+  listen: parsed('bind to this HOST:PORT', 'HOST:PORT', parseAddress, undefined, 'its own address'),
+  advertise: advertised(
     'let peers and clients connect to this HOST:PORT',
-    'HOST:PORT',
-    reachable(parseAddress, (address) => [formatAddress(address)]),
-    undefined,
     'its entry in --peers, else --listen',
   ),
-  etcd: parsed<HostPort>('serve the etcd v3 API on this HOST:PORT, too', 'HOST:PORT', parseAddress),
-  'etcd-advertise': parsed<HostPort>(
-    'let clients of the etcd API connect to this HOST:PORT',
-    'HOST:PORT',
-    reachable(parseAddress, (address) => [formatAddress(address)]),
-    undefined,
-    '--etcd',
-  ),
-  dial: parsed<ReturnType<typeof parseDial>>(
+  etcd: parsed('serve the etcd v3 API on this HOST:PORT, too', 'HOST:PORT', parseAddress),
+  'etcd-advertise': advertised('let clients of the etcd API connect to this HOST:PORT', '--etcd'),
+  dial: parsed(
     'reach these replicas elsewhere, ID=HOST:PORT,…, as through a proxy or a tunnel',
     'a list ID=HOST:PORT,…',
     reachable(parseDial, addressesOfAll),
@@ -207,33 +213,26 @@ export const OPTION_TABLE = {
     'the URL of a page',
     parseOrigin,
   ),
-  'tls-cert': parsed('speak TLS with the certificate in this PEM file', 'the path of a file', parsePath),
-  'tls-key': parsed('use the key in this PEM file', 'the path of a file', parsePath),
-  'tls-ca': parsed(
-    'take only certificates of the CA in this PEM file; one that names a host makes a replica',
-    'the path of a file',
-    parsePath,
-  ),
-  'tls-crl': parsed('refuse the certificates that this PEM file revokes', 'the path of a file', parsePath),
-  tls: parsed<'require' | 'accept'>(
+  'tls-cert': file('speak TLS with the certificate in this PEM file'),
+  'tls-key': file('use the key in this PEM file'),
+  'tls-ca': file('take only certificates of the CA in this PEM file; one that names a host makes a replica'),
+  'tls-crl': file('refuse the certificates that this PEM file revokes'),
+  tls: either(
     'require TLS, or accept connections without it, too, while a cluster is moved',
-    'require or accept',
-    oneOf('require', 'accept'),
+    ['require', 'accept'],
     undefined,
     'require, with a certificate',
   ),
-  'tls-clients': parsed<'optional' | 'required'>(
+  'tls-clients': either(
     'say whether clients must show a certificate of the CA: optional or required',
-    'optional or required',
-    oneOf('optional', 'required'),
+    ['optional', 'required'],
     undefined,
     'optional',
   ),
   witness: onOrOff('vote, but keep no keys and never lead; counts only when the data directory is created'),
-  readmit: parsed<'auto' | 'manual'>(
+  readmit: either(
     'readmit members that lost their disk: auto, or manual with kvctl member readmit',
-    'auto or manual',
-    oneOf('auto', 'manual'),
+    ['auto', 'manual'],
     'auto',
   ),
   'history-days': integer(

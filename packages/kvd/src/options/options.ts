@@ -7,29 +7,31 @@ import { readFileSync } from 'node:fs';
 import { whyImpossible } from '@kvd/paxos';
 import { JsonError, parseJson, readPlainText, reasonOf } from '@kvd/protocol';
 import type { HistoryBounds, PaxosRole } from '@kvd/replica';
-import * as v from 'valibot';
-import { EXIT, StartError } from '../exit-codes.js';
+import { MIB } from '../basics.js';
+import { badUsage, type StartError } from '../exit-codes.js';
+import type { TlsSettings } from '../tls/certificates.js';
 import {
   describePeers,
-  type Founder,
   formatAddress,
+  type Founder,
   type HostPort,
   isUnspecified,
   parseAddress,
+  type PeerAddress,
   whyUnreachable,
 } from './addresses.js';
-import type { TlsSettings } from '../tls/certificates.js';
 import { readFlags } from './flags.js';
 import { withFreePort } from './free-port.js';
 import { expandHome } from './home-path.js';
 import {
   DAY_MS,
-  MIB,
   OPTION_NAMES,
   OPTION_TABLE,
   type OptionName,
+  type OptionSpec,
   type OptionValue,
 } from './option-table.js';
+import * as v from 'valibot';
 
 export interface ChaosSettings {
   /** The probability that a role fails, at each interval. */
@@ -64,7 +66,7 @@ export interface KvdOptions {
   /** Where to serve the etcd API. Null: nowhere. */
   readonly etcd: EtcdOptions | null;
   /** Addresses of other replicas that count instead of those in the log. */
-  readonly dial: readonly { readonly id: number; readonly address: string }[];
+  readonly dial: readonly PeerAddress[];
   /** Names for requests over loopback, besides the replica's own. */
   readonly allowHosts: readonly string[];
   /** Origins whose pages may use this replica. */
@@ -191,7 +193,7 @@ function fromEnvironment(env: Readonly<Record<string, string | undefined>>, name
 }
 
 function readConfig(path: string): Map<string, Found> {
-  const bad = (why: string): StartError => new StartError(EXIT.badUsage, `--config ${path}: ${why}`);
+  const bad = (why: string): StartError => badUsage(`--config ${path}: ${why}`);
   let content: unknown;
   try {
     const bytes = readFileSync(expandHome(path));
@@ -213,8 +215,7 @@ function readConfig(path: string): Map<string, Found> {
 }
 
 function assignValue<N extends OptionName>(values: Values, name: N, found: Found | undefined): void {
-  const spec: { allowed: string; schema: v.GenericSchema<unknown, unknown>; fallback?: unknown } =
-    OPTION_TABLE[name];
+  const spec: OptionSpec = OPTION_TABLE[name];
   if (found === undefined) {
     if (spec.fallback !== undefined) values[name] = spec.fallback as Values[N];
     return;
@@ -223,7 +224,7 @@ function assignValue<N extends OptionName>(values: Values, name: N, found: Found
   if (!result.success) {
     const issue = result.issues[0];
     const why = issue.type === 'raw_transform' ? `${issue.message}` : `not ${JSON.stringify(found.value)}`;
-    throw new StartError(EXIT.badUsage, `--${name} must be ${spec.allowed}: ${why} (${found.where})`);
+    throw badUsage(`--${name} must be ${spec.allowed}: ${why} (${found.where})`);
   }
   values[name] = result.output as Values[N];
 }
@@ -286,10 +287,7 @@ function partOf(ms: number, parts: number, msMax: number): number {
 function required<N extends OptionName>(values: Values, name: N): NonNullable<Values[N]> {
   const value = values[name];
   if (value === undefined || value === null) {
-    throw new StartError(
-      EXIT.badUsage,
-      `--${name} is missing: ${OPTION_TABLE[name].allowed}; kvd --help explains it`,
-    );
+    throw badUsage(`--${name} is missing: ${OPTION_TABLE[name].allowed}; kvd --help explains it`);
   }
   return value;
 }
@@ -297,25 +295,24 @@ function required<N extends OptionName>(values: Values, name: N): NonNullable<Va
 /** Checks options that depend on each other. */
 function checkTogether(options: KvdOptions): void {
   const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots } = options;
-  const demand = (holds: boolean, message: string): void => {
-    if (!holds) throw new StartError(EXIT.badUsage, message);
-  };
+
   demand(tickMs <= heartbeatMs, `--tick-ms (${tickMs}) must not be above --heartbeat-ms (${heartbeatMs})`);
   demand(
     heartbeatMs < electionTimeoutMs,
     `--heartbeat-ms (${heartbeatMs}) must be below --election-timeout-ms (${electionTimeoutMs})`,
   );
   demand(inFlightSlots <= alpha, `--in-flight-slots (${inFlightSlots}) must not be above --alpha (${alpha})`);
-  if (options.peers !== null) checkFounding(options, options.peers, demand);
-  if (options.join !== null) checkJoining(options, options.join, demand);
+  if (options.peers !== null) checkFounding(options, options.peers);
+  if (options.join !== null) checkJoining(options, options.join);
 }
 
-type Demand = (holds: boolean, message: string) => void;
+function demand(holds: boolean, message: string): void {
+  if (!holds) throw badUsage(message);
+}
 
 function checkFounding(
   { id, join, witness, alpha, acceptQuorum }: KvdOptions,
   peers: readonly Founder[],
-  demand: Demand,
 ): void {
   demand(join === null, '--peers founds a cluster and --join joins one: only one of them can be given');
   const own = peers.find((peer) => peer.id === id);
@@ -334,11 +331,7 @@ function checkFounding(
   demand(reason === '', `a cluster cannot be founded like this: ${reason}`);
 }
 
-function checkJoining(
-  { address, listen, acceptQuorum }: KvdOptions,
-  join: readonly string[],
-  demand: Demand,
-): void {
+function checkJoining({ address, listen, acceptQuorum }: KvdOptions, join: readonly string[]): void {
   demand(join.length > 0, '--join names only this replica itself: name another one of the cluster');
   demand(
     address !== null,
@@ -377,7 +370,7 @@ function etcdOf(
     return { listen, address: formatAddress(advertise ?? { host, port: listen.port }) };
   }
   if (advertise === undefined) return null;
-  throw new StartError(EXIT.badUsage, '--etcd-advertise needs --etcd, too');
+  throw badUsage('--etcd-advertise needs --etcd, too');
 }
 
 const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
@@ -392,7 +385,7 @@ function tlsOf(values: Values): TlsSettings | null {
   const first = names.find((name) => values[name] !== undefined);
   if (first === undefined) return null;
   const missing = TLS_FILES.filter((name) => values[name] === undefined).map((name) => `--${name}`);
-  throw new StartError(EXIT.badUsage, `--${first} needs ${missing.join(' and ')}, too`);
+  throw badUsage(`--${first} needs ${missing.join(' and ')}, too`);
 }
 
 function witnessOf({ witness = false, peers, join }: Values, id: number): boolean | null {

@@ -3,10 +3,10 @@
  * there from each connection in turn. Of too many, those leave first whose network has sent a wrong one lately, then
  * those whose network and connection have the most. So whoever tries many passwords holds up himself and his like.
  */
-import { KvdError } from '@kvd/protocol';
 import { Worker } from 'node:worker_threads';
+import { KvdError } from '@kvd/protocol';
+import { remember } from '../basics.js';
 import type { Task } from './password-thread.js';
-import { networkOf, Suspects } from './suspects.js';
 
 /** Who asks: an address, and a connection from there. */
 export interface Sender {
@@ -28,6 +28,8 @@ type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
 
 /** The last of them waits some six seconds. */
 const WAITING_MAX = 32;
+/** How long a wrong password is remembered. */
+const SUSPECT_MS = 10 * 60_000;
 /** The built file, also when this module runs from its source. */
 const THREAD = new URL('../../dist/passwords/password-thread.js', import.meta.url);
 
@@ -38,7 +40,8 @@ export class PasswordQueue {
   #waiting = 0;
   /** The networks in the order of their turns. */
   readonly #byNetwork = new Map<string, Line>();
-  readonly #suspects = new Suspects();
+  /** When a wrong password came from each network. Who guesses passwords makes way for those who do not. */
+  readonly #wrongMs = new Map<string, number>();
 
   constructor(createThread: () => Thread = () => new Worker(THREAD)) {
     this.#createThread = createThread;
@@ -52,7 +55,9 @@ export class PasswordQueue {
   /** Is this the password with the hash? Null: there is none. @throws KvdError KVD_OVERLOADED */
   async check(password: string, hash: string | null, sender: Sender): Promise<boolean> {
     const isRight = (await this.#do({ type: 'check', password, hash }, sender)) === true;
-    this.#suspects.onAnswer(networkOf(sender.address), isRight);
+    const network = networkOf(sender.address);
+    if (isRight) this.#wrongMs.delete(network);
+    else remember(this.#wrongMs, network, performance.now());
     return isRight;
   }
 
@@ -79,8 +84,10 @@ export class PasswordQueue {
   }
 
   #turnAway(): void {
+    const isSuspect = (network: string): boolean =>
+      performance.now() - (this.#wrongMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
     const countIn = (line: Line, network: string): number =>
-      countOf(line) + (this.#suspects.has(network) ? WAITING_MAX : 0);
+      countOf(line) + (isSuspect(network) ? WAITING_MAX : 0);
     const [network, line] = longest(this.#byNetwork, countIn);
     const [connection] = longest(line, ({ length }) => length);
     const job = this.#take(network, line, connection, 'last');
@@ -152,4 +159,18 @@ function longest<Key, Value>(
   return [...entries].reduce((best, each) =>
     count(each[1], each[0]) >= count(best[1], best[0]) ? each : best,
   );
+}
+
+/**
+ * The owner of an IPv6 address usually has the whole network of its first 64 bits, so these count as one
+ * sender.
+ */
+export function networkOf(address: string): string {
+  const groups = address.split(':');
+  if (groups.length < 3 || address.includes('.')) return address;
+  const [head = '', tail = ''] = address.split('::');
+  const before = head === '' ? [] : head.split(':');
+  const after = tail === '' ? [] : tail.split(':');
+  const zeros = address.includes('::') ? Math.max(0, 8 - before.length - after.length) : 0;
+  return [...before, ...Array.from({ length: zeros }, () => '0'), ...after].slice(0, 4).join(':');
 }

@@ -2,8 +2,53 @@
  * The thread that hashes passwords. The event loop goes on meanwhile, and so does the pool of threads that writes the
  * log: asynchronous hashes would take turns with the writes there.
  */
+import { randomBytes, scryptSync, timingSafeEqual } from 'node:crypto';
 import { parentPort } from 'node:worker_threads';
-import { hashPassword, isPassword } from './password-hash.js';
+
+// Hashes passwords with scrypt, slowly on purpose.
+
+interface Cost {
+  /** Blocks of 1 KiB in memory, as a power of 2. */
+  readonly ln: number;
+  readonly r: number;
+  readonly p: number;
+}
+
+/** 32 MiB and about 0.1 s, twice what the paper on scrypt names for logins. etcd's hashes take as long. */
+const COST: Cost = { ln: 15, r: 8, p: 1 };
+const SALT_BYTES = 16;
+const HASH_BYTES = 32;
+/** The form of a hash that the PHC string format describes. */
+const FORM = /^\$scrypt\$ln=(\d{1,2}),r=(\d{1,2}),p=(\d{1,2})\$([\w-]+)\$([\w-]+)$/;
+
+function hashPassword(password: string): string {
+  const salt = randomBytes(SALT_BYTES);
+  const { ln, r, p } = COST;
+  const hash = derive(password, salt, COST);
+  return `$scrypt$ln=${ln},r=${r},p=${p}$${salt.toString('base64url')}$${hash.toString('base64url')}`;
+}
+
+/** Is this the password? Without a hash it takes as long, so that nobody learns which users there are. */
+function isPassword(password: string, hash: string | null): boolean {
+  const [, ln, r, p, salt = '', expected = ''] = FORM.exec(hash ?? '') ?? [];
+  if (ln === undefined) {
+    derive(password, Buffer.alloc(SALT_BYTES), COST);
+    return false;
+  }
+  const found = derive(password, Buffer.from(salt, 'base64url'), {
+    ln: Number(ln),
+    r: Number(r),
+    p: Number(p),
+  });
+  const wanted = Buffer.from(expected, 'base64url');
+  return found.length === wanted.length && timingSafeEqual(found, wanted);
+}
+
+function derive(password: string, salt: Buffer, { ln, r, p }: Cost): Buffer {
+  const N = 2 ** ln;
+  // Twice what scrypt needs.
+  return scryptSync(password.normalize(), salt, HASH_BYTES, { N, r, p, maxmem: 256 * N * r });
+}
 
 export type Task =
   | { readonly type: 'hash'; readonly password: string }

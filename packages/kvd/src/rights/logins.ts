@@ -2,16 +2,19 @@
  * Logins with a name and a password. Who logs in gets a proof, which every replica can check: nothing is stored for
  * it. It names the id of the password (`login` in tokens.ts), so it ends with that.
  */
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import {
+  type Command,
   encodeCommand,
   KvdError,
+  type MutateRequest,
   NO_ORIGIN,
   type Password,
   type Response,
   type TokenId,
   tokenIdOf,
 } from '@kvd/protocol';
-import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import { remember } from '../basics.js';
 import { PasswordQueue, type Sender } from '../passwords/password-queue.js';
 import type { Requester } from '../requests/requester.js';
 import { LoginSigner, readProof } from './login-proofs.js';
@@ -21,10 +24,23 @@ const LOGIN_MS = 3_600_000;
 const ID_BYTES = 16;
 const HASH_KEY_BYTES = 32;
 const TIMEOUT_MS = 5_000;
-/** Proofs and passwords that were checked, so that they need not be checked again. */
-const REMEMBERED_MAX = 10_000;
+
 /** Strangers can show any number of proofs. */
 const ASKING_MAX = 64;
+
+/** Asks the leader whether rights are on, and what the token of the request may do. */
+export const WHO_AM_I = {
+  type: 'auth',
+  timeoutMs: TIMEOUT_MS,
+  consistency: 'linearizable',
+  list: false,
+} as const;
+
+/** A change of the replica itself, which is done once however often it is sent. */
+export function onlyOnce(idempotencyKey: Uint8Array, change: Command): MutateRequest {
+  const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(change) });
+  return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };
+}
 
 /** The parts of the state that logins need. */
 export interface LoginState {
@@ -161,20 +177,19 @@ export class Logins {
   /** Lets all replicas check what this one signs. */
   async #publishKey(): Promise<void> {
     if (this.#signer.isKnownBy(this.#hasState().loginKeys)) return;
-    const command = encodeCommand({
-      type: 'keyed',
-      idempotencyKey: Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]),
-      command: encodeCommand({ type: 'login-key', origin: NO_ORIGIN, key: this.#signer.publicKey }),
-    });
-    orThrow(await this.#own.request({ type: 'mutate', timeoutMs: TIMEOUT_MS, command }));
+    const name = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
+    orThrow(
+      await this.#own.request(
+        onlyOnce(name, { type: 'login-key', origin: NO_ORIGIN, key: this.#signer.publicKey }),
+      ),
+    );
     if (!this.#signer.isKnownBy(this.#hasState().loginKeys))
       throw new KvdError('KVD_UNAVAILABLE', 'rights have just changed; try again');
   }
 
   /** Returns once the state here has everything that was acknowledged before. */
   async #catchUp(): Promise<void> {
-    const asked = { type: 'auth', timeoutMs: TIMEOUT_MS, consistency: 'linearizable', list: false } as const;
-    orThrow(await this.#own.request(asked));
+    orThrow(await this.#own.request(WHO_AM_I));
   }
 
   #hasState(): LoginState {
@@ -189,12 +204,4 @@ export class Logins {
 function orThrow(response: Response): void {
   const result = response.type === 'result' ? response.result : response;
   if (result.type === 'error') throw new KvdError(result.code, result.message);
-}
-
-/** Keeps the latest. */
-function remember<Key, Value>(map: Map<Key, Value>, key: Key, value: Value): void {
-  map.delete(key);
-  map.set(key, value);
-  const [oldest] = map.keys();
-  if (map.size > REMEMBERED_MAX && oldest !== undefined) map.delete(oldest);
 }

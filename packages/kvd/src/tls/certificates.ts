@@ -9,7 +9,8 @@ import { type ConnectionOptions, createSecureContext, type SecureContext, type T
 import { reasonOf, whyUntrusted } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import type { PeerTls } from '@kvd/transport';
-import { EXIT, StartError } from '../exit-codes.js';
+import { messageOf } from '../basics.js';
+import { badUsage } from '../exit-codes.js';
 import { warnLoudly } from '../log/warn.js';
 import { parseAddress } from '../options/addresses.js';
 import {
@@ -23,8 +24,48 @@ import {
   type TlsPaths,
   whyNotOfReplica,
 } from './credentials.js';
-import { ProvenConnections } from './proven-connections.js';
 import type { Revocations } from './revocations.js';
+
+// The open connections whose other end has shown a certificate. They end with it: when its time is over, when its CA is
+// trusted no more, and when it is revoked.
+
+class ProvenConnections {
+  /** Each with the time at which its certificate ends. */
+  readonly #endsMs = new Map<TLSSocket, number>();
+  readonly #onEnded: (socket: TLSSocket, reason: string) => void;
+
+  constructor(onEnded: (socket: TLSSocket, reason: string) => void) {
+    this.#onEnded = onEnded;
+  }
+
+  add(socket: TLSSocket): void {
+    const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
+    if (certificate === undefined || this.#endsMs.has(socket)) return;
+    this.#endsMs.set(socket, Date.parse(certificate.validTo));
+    socket.once('close', () => this.#endsMs.delete(socket));
+  }
+
+  /** Ends the connections whose certificates have ended. */
+  endExpired(nowMs: number): void {
+    for (const [socket, endsMs] of this.#endsMs)
+      if (nowMs >= endsMs) this.#end(socket, 'its certificate has expired');
+  }
+
+  /** Ends the connections for whose certificates there is a reason. */
+  endWhere(whyNot: (certificate: X509Certificate) => string | null): void {
+    for (const socket of this.#endsMs.keys()) {
+      const certificate = socket.getPeerX509Certificate();
+      const reason = certificate === undefined ? null : whyNot(certificate);
+      if (reason !== null) this.#end(socket, reason);
+    }
+  }
+
+  #end(socket: TLSSocket, reason: string): void {
+    this.#endsMs.delete(socket);
+    this.#onEnded(socket, reason);
+    socket.destroy();
+  }
+}
 
 export interface TlsSettings {
   readonly paths: TlsPaths;
@@ -90,7 +131,7 @@ export class Certificates implements PeerTls {
       this.#context = createSecureContext(pems);
       this.#seen = this.#judged = JSON.stringify(pems);
     } catch (error) {
-      throw new StartError(EXIT.badUsage, messageOf(error), { cause: error });
+      throw badUsage(messageOf(error), { cause: error });
     }
   }
 
@@ -102,7 +143,7 @@ export class Certificates implements PeerTls {
       await this.#readRevocations(await readFile(crl, 'latin1'));
     } catch (error) {
       const message = `--tls-crl: ${crl}: ${reasonOf(error)}`;
-      throw new StartError(EXIT.badUsage, message, { cause: error });
+      throw badUsage(message, { cause: error });
     }
   }
 
@@ -276,8 +317,4 @@ function read(part: Part, paths: TlsPaths): string {
 
 function unreadable(part: Part, paths: TlsPaths, error: unknown): Error {
   return new Error(`--tls-${part}: cannot read ${paths[part]}: ${reasonOf(error)}`, { cause: error });
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

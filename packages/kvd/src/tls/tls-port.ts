@@ -5,6 +5,7 @@
 import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
 import { KvdError, whyNoTls, whyUntrusted } from '@kvd/protocol';
+import type { Fields } from '../basics.js';
 import type { Certificates } from './certificates.js';
 import type { Pems } from './credentials.js';
 
@@ -21,7 +22,7 @@ export interface TlsPortOptions {
   readonly protocols?: readonly string[];
   /** Time to the first byte, and then for the handshake. */
   readonly handshakeMs: number;
-  readonly log: (level: 'debug' | 'warn', event: string, fields: Readonly<Record<string, unknown>>) => void;
+  readonly log: (level: 'debug' | 'warn', event: string, fields: Fields) => void;
   /** Ends a connection with this error as its answer. */
   readonly refuse: (socket: Socket, message: string) => void;
 }

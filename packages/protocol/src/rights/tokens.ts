@@ -229,7 +229,7 @@ export type MoreRights = Decoded<typeof moreRights>;
 
 /** A password as the cluster keeps it. */
 export const password = record('password', {
-  /** What a slow hash made of it (password-hash.ts in kvd). */
+  /** What a slow hash made of it (password-thread.ts in kvd). */
   hash: str('password hash', PASSWORD_HASH_BYTES_MAX),
   /** Random, and new with each password: the id with which somebody asks who has logged in by it. */
   login: identifier('login id'),

@@ -11,8 +11,14 @@ export {
   readBase,
   seedBroughtBack,
 } from './archive/archive.js';
-export { ArchiveFolder, baseName, type NewFile, type PartName, type Progress } from './archive/folder.js';
-export { lockArchive } from './archive/lock.js';
+export {
+  ArchiveFolder,
+  baseName,
+  lockArchive,
+  type NewFile,
+  type PartName,
+  type Progress,
+} from './archive/folder.js';
 export {
   encodeLogItem,
   LOG_MAGIC,
@@ -22,28 +28,23 @@ export {
   type ReadItem,
 } from './archive/log-format.js';
 export { blocksOf, PartBuilder } from './archive/parts.js';
-export { type Base, type Stretch } from './archive/timeline.js';
+export type { Base, Stretch } from './archive/timeline.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
-export { entriesOfBackup } from './backup/backup-entries.js';
-export { BackupError, type BackupErrorKind } from './backup/backup-errors.js';
-export { type BackupHeader } from './backup/backup-format.js';
 export {
   type BackupBytes,
   type BackupProgress,
   checkBackup,
+  entriesOfBackup,
   restoreBackup,
   type Restored,
   type RestoreRequest,
 } from './backup/backup-source.js';
+export { BackupError, type BackupErrorKind } from './backup/backup-errors.js';
+export type { BackupHeader } from './backup/backup-format.js';
 export { type BackupOrigin, BackupWriter } from './backup/backup-writer.js';
-export { type DescribedCommand, type DescribedValue } from './recover/described.js';
-export { type Verdict } from './recover/judge.js';
-export {
-  type PlannedDirectory,
-  type PlannedSlot,
-  type RecoveryPlan,
-  type SlotRange,
-} from './recover/plan.js';
+export type { DescribedCommand, DescribedValue } from './recover/described.js';
+export type { Verdict } from './recover/judge.js';
+export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
 export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';
 export {

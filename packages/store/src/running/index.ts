@@ -3,6 +3,7 @@ export { type Decoded, decodeSlot, type PlainCommand } from './apply/batches.js'
 export { IdempotencyTable } from './apply/idempotency.js';
 export { JournalTable, numberIn } from './apply/journals.js';
 export { LeaseTable } from './apply/leases.js';
+export { compacted } from './apply/model.js';
 export { RightsTable } from './apply/rights.js';
 export type { DirectoryDisk } from './directory/directory-disk.js';
 export type { DirectoryRequest, OpenedDirectory } from './directory/directory.js';
@@ -44,6 +45,7 @@ export {
 } from './log/log-records.js';
 export { type DurableMark, OrderedLogStore } from './log/log-store.js';
 export { DiskSideFile, formatSide } from './log/side-file.js';
+export { PLAIN_SCAN } from './state/key-range.js';
 export {
   checkRecord,
   entryOf,
@@ -51,6 +53,7 @@ export {
   type KvRecord,
   leaseOf,
   modRevisionOf,
+  readLease,
 } from './state/kv-record.js';
 export { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './state/kv-state-options.js';
 export { KvState } from './state/kv-state.js';
@@ -100,5 +103,3 @@ export { type OnWait, type Patience, readInProcess } from './verify/reader-proce
 export { tryDisk } from './verify/try-disk.js';
 export { type Check, Verification } from './verify/verification.js';
 export { checkTablesInChild, untilItAnswers, verifyInChild } from './verify/verify-child.js';
-export { PLAIN_SCAN } from './state/key-range.js';
-export { compacted } from './apply/model.js';

@@ -1,4 +1,5 @@
 /** The errors of archives. */
+import { ErrorOfKind } from '../../errors.js';
 
 /**
  * `damaged`: a file is not what was written. `no-archive`: the folder is not an archive. `newer-format`: a later version
@@ -16,12 +17,6 @@ export type ArchiveErrorKind =
   | 'ambiguous'
   | 'differs';
 
-export class ArchiveError extends Error {
-  readonly kind: ArchiveErrorKind;
-
-  constructor(kind: ArchiveErrorKind, message: string) {
-    super(message);
-    this.name = 'ArchiveError';
-    this.kind = kind;
-  }
+export class ArchiveError extends ErrorOfKind<ArchiveErrorKind> {
+  override name = 'ArchiveError';
 }

@@ -1,25 +1,25 @@
 /** What can be done with an archive: look at it, check it, and bring a moment back. */
-import { type ClusterId, levelOf, type Slot } from '@kvd/paxos';
-import { reasonOf, type Revision } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/replica';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { ClusterId, Slot } from '@kvd/paxos';
+import { reasonOf, type Revision } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
+import { type Stamp, uncertainText } from '../../running/index.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import { BackupError } from '../backup/backup-errors.js';
-import { type BackupProgress, checkBackup } from '../backup/backup-source.js';
-import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
+import { type BackupProgress, checkBackup, termsOf } from '../backup/backup-source.js';
+import { seedDirectories, type SeededCluster, type SeedMember } from '../seed/seed-directories.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../seed/seed-state.js';
-import { type Stamp, uncertainText } from '../../running/index.js';
 import { ArchiveError } from './archive-error.js';
 import { ArchiveFolder, type BaseName, isMissing, type PartName } from './folder.js';
 import { slotsAt } from './log-times.js';
 import { endOfPart, readPart } from './parts.js';
-import { type Replayed, replayArchive } from './replay.js';
-import { joinParts, partsToJoin, surplusOf } from './upkeep.js';
+import { replayArchive, type Replayed } from './replay.js';
 import { type Base, type Moment, type Part, type Stretch, stretchesOf, type Way, wayTo } from './timeline.js';
+import { joinParts, partsToJoin, surplusOf } from './upkeep.js';
 
 export interface Damage {
   readonly name: string;
@@ -153,7 +153,7 @@ async function readEnd(folder: ArchiveFolder, part: PartName): Promise<Part> {
   return { ...part, latestMs, completeMs, revision, bytes: await folder.size(part.name) };
 }
 
-export interface ReplayOptions {
+interface ReplayOptions {
   /** Folder for the state while it is made. Default: the system's. */
   readonly scratch?: string | undefined;
   readonly onProgress?: BackupProgress;
@@ -261,9 +261,7 @@ export async function seedBroughtBack(
   members: readonly SeedMember[],
   revisionStep = DEFAULT_REVISION_STEP + Math.max(0, newest.revision - state.revision),
 ): Promise<SeededCluster> {
-  const latest = state.configurations.at(-1)?.configuration;
-  if (latest === undefined)
-    throw new BackupError('bad-request', 'the archive comes from a cluster without members');
+  const terms = termsOf(state.configurations, 'archive');
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return seedDirectories(directory, {
     clusterId: randomBytes(16).toString('hex'),
@@ -271,8 +269,6 @@ export async function seedBroughtBack(
     slot: Math.max(state.appliedThrough, newest.slot) + SLOT_STEP,
     snapshot,
     revisionStep,
-    alpha: latest.alpha,
-    acceptQuorum: 0,
-    level: levelOf(latest),
+    ...terms,
   });
 }

@@ -8,8 +8,8 @@
  *     progress.json                until when nothing is missing, written again and again. Not needed
  *     lock/                        belongs to the process that writes
  */
-import type { ClusterId, Slot } from '@kvd/paxos';
 import { randomBytes } from 'node:crypto';
+import { createReadStream } from 'node:fs';
 import {
   type FileHandle,
   mkdir,
@@ -22,6 +22,10 @@ import {
   writeFile,
 } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { ClusterId, Slot } from '@kvd/paxos';
+import { asPromise } from '../../as-promise.js';
+import { asStoreError } from '../../errors.js';
+import { LevelStore } from '../../leveldb/index.js';
 import { ArchiveError } from './archive-error.js';
 
 const FORMAT = 1;
@@ -113,13 +117,7 @@ export class ArchiveFolder {
 
   /** Reads a file piece by piece. */
   async *read(name: string): AsyncGenerator<Buffer> {
-    const file = await open(join(this.path, name), 'r');
-    try {
-      for await (const bytes of file.createReadStream({ highWaterMark: 1024 * 1024, autoClose: false }))
-        yield bytes as Buffer;
-    } finally {
-      await file.close();
-    }
+    yield* createReadStream(join(this.path, name), { highWaterMark: 1024 * 1024 });
   }
 
   /** The last bytes of a file. */
@@ -246,4 +244,21 @@ function ifMissing<T>(value: T): (error: unknown) => T {
     if (isMissing(error)) return value;
     throw error;
   };
+}
+
+// Keeps a second writer away from an archive. The lock is that of an empty LevelDB: the system releases it when the process
+// ends, however that happens.
+
+const OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
+
+/** Returns what releases the lock. @throws ArchiveError locked, StoreError */
+export async function lockArchive(path: string): Promise<() => Promise<void>> {
+  try {
+    const held = await LevelStore.open(join(path, 'lock'), OPTIONS);
+    return () => asPromise<void>((done) => held.close(done));
+  } catch (error) {
+    const failure = asStoreError(error);
+    if (failure.kind !== 'locked') throw failure;
+    throw new ArchiveError('locked', `another process writes to ${path}`);
+  }
 }

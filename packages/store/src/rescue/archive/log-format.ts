@@ -25,17 +25,29 @@ import {
   uint,
 } from '@kvd/protocol';
 import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/replica';
-import { BLOCK_HEADER_BYTES, blockOf, bodyLength, openBlock } from '../../bytes/blocks.js';
-import { readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
+import {
+  type Block,
+  BLOCK_HEADER_BYTES,
+  type BlockFile,
+  blockOf,
+  BlockReader,
+  endBodyOf,
+  SHA256_BYTES,
+} from '../../bytes/blocks.js';
+import { readU53, U53_BYTES } from '../../bytes/bytes.js';
 import type { Stamp } from '../../running/index.js';
 import { ArchiveError } from './archive-error.js';
 
 export const LOG_MAGIC = Buffer.from('kvd log\n');
+export const LOG_FILE: BlockFile = {
+  magic: LOG_MAGIC,
+  foreign: () => new ArchiveError('no-archive', 'this is not a log of kvd'),
+  damaged: damagedLog,
+};
 const LOG_FORMAT = 1;
-/** Larger than any slot. */
-const BODY_BYTES_MAX = 16 * 1024 * 1024;
+
 const TEXT_BYTES_MAX = 64;
-const SHA256_BYTES = 32;
+
 const END_NUMBERS = 4;
 const END_BODY_BYTES = END_NUMBERS * U53_BYTES + SHA256_BYTES;
 /** The length of the last block of a file. */
@@ -104,7 +116,10 @@ export function encodeLogItem(item: LogItem): Buffer {
     case 'complete':
       return blockOf(KIND.complete, encodeAs(COMPLETE, item));
     case 'end':
-      return blockOf(KIND.end, endBody(item));
+      return blockOf(
+        KIND.end,
+        endBodyOf([item.lastSlot, item.latestMs, item.completeMs, item.revision], item.sha256),
+      );
   }
 }
 
@@ -116,45 +131,21 @@ export interface ReadItem {
 
 /** Cuts the bytes of a log into items as they arrive. */
 export class LogDecoder {
-  #pending: Buffer = Buffer.alloc(0);
-  #hasMagic = false;
+  readonly #blocks = new BlockReader(LOG_FILE);
 
   /** Are there bytes that belong to no whole item? */
   get isInside(): boolean {
-    return !this.#hasMagic || this.#pending.length > 0;
+    return !this.#blocks.hasMagic || this.#blocks.pendingBytes > 0;
   }
 
   /** @throws ArchiveError damaged, newer-format, or no-archive where this is no log */
   *push(bytes: Buffer): Generator<ReadItem> {
-    let rest = this.#pending.length === 0 ? bytes : Buffer.concat([this.#pending, bytes]);
-    this.#pending = rest;
-    if (!this.#hasMagic) {
-      if (rest.length < LOG_MAGIC.length) return;
-      if (!rest.subarray(0, LOG_MAGIC.length).equals(LOG_MAGIC))
-        throw new ArchiveError('no-archive', 'this is not a log of kvd');
-      this.#hasMagic = true;
-      rest = rest.subarray(LOG_MAGIC.length);
-    }
-    for (;;) {
-      this.#pending = rest;
-      const length = bodyLength(rest);
-      if (length === null) return;
-      if (length > BODY_BYTES_MAX) throw damagedLog(`a block claims to have ${length} bytes`);
-      const end = BLOCK_HEADER_BYTES + length;
-      if (rest.length < end) return;
-      const block = rest.subarray(0, end);
-      rest = rest.subarray(end);
-      this.#pending = rest;
-      yield { item: decodeLogItem(block), bytes: block };
-    }
+    for (const block of this.#blocks.push(bytes)) yield { item: decodeLogItem(block), bytes: block.bytes };
   }
 }
 
 /** @throws ArchiveError damaged, newer-format */
-export function decodeLogItem(block: Buffer): LogItem {
-  const opened = openBlock(block);
-  if (opened === null) throw damagedLog('a block fails its checksum');
-  const { kind, body } = opened;
+export function decodeLogItem({ kind, body }: Block): LogItem {
   try {
     switch (kind) {
       case KIND.origin:
@@ -185,14 +176,6 @@ function originOf(body: Buffer): LogOrigin {
   const { format, ...origin } = decodeAs(ORIGIN, body, 'origin');
   if (format !== LOG_FORMAT) throw newer(`format ${format}`);
   return origin;
-}
-
-function endBody({ lastSlot, latestMs, completeMs, revision, sha256 }: LogEnd): Buffer {
-  const body = Buffer.alloc(END_BODY_BYTES);
-  for (const [i, number] of [lastSlot, latestMs, completeMs, revision].entries())
-    writeU53(body, number, i * U53_BYTES);
-  sha256.copy(body, END_NUMBERS * U53_BYTES);
-  return body;
 }
 
 function endOf(body: Buffer): LogEnd {

@@ -1,13 +1,15 @@
 /** Makes and reads the parts of an archived log. */
-import type { Slot } from '@kvd/paxos';
 import { createHash } from 'node:crypto';
+import type { Slot } from '@kvd/paxos';
+import { openBlock } from '../../bytes/blocks.js';
 import { ArchiveError } from './archive-error.js';
-import { type ArchiveFolder, type PartName, partName } from './folder.js';
+import { type ArchiveFolder, partName, type PartName } from './folder.js';
 import {
   damagedLog,
   decodeLogItem,
   encodeLogItem,
   END_BYTES,
+  LOG_FILE,
   LOG_MAGIC,
   LogDecoder,
   type LogEnd,
@@ -72,7 +74,7 @@ export class PartBuilder {
 export async function endOfPart(folder: ArchiveFolder, part: PartName): Promise<LogEnd> {
   const tail = await folder.tail(part.name, END_BYTES);
   try {
-    const item = tail.length === END_BYTES ? decodeLogItem(tail) : null;
+    const item = tail.length === END_BYTES ? decodeLogItem(openBlock(tail, LOG_FILE)) : null;
     if (item?.type === 'end' && item.lastSlot === part.last) return item;
   } catch (error) {
     throw inFile(part, error);

@@ -4,21 +4,23 @@
  * replayed on to the next such place. That is done in memory and then dropped.
  */
 import type { Slot } from '@kvd/paxos';
+import { asPromise } from '../../as-promise.js';
 import {
-  decodeSlot,
-  encodeItem,
-  DEFAULT_STATE_OPTIONS,
-  type KvState,
   applyOffline,
   BackgroundFlush,
+  decodeSlot,
+  DEFAULT_STATE_OPTIONS,
+  type KvState,
   type Stamp,
+  type StateHead,
 } from '../../running/index.js';
-import { asPromise } from '../../as-promise.js';
-import { type BackupProgress, BackupSnapshot } from '../backup/backup-source.js';
+import { BackupDecoder } from '../backup/backup-decoder.js';
+import type { BackupHeader } from '../backup/backup-format.js';
+import { type BackupBytes, type BackupProgress, snapshotIn } from '../backup/backup-source.js';
 import { createState } from '../recover/copies.js';
 import { ArchiveError } from './archive-error.js';
 import { type ArchiveFolder, isMissing, type PartName } from './folder.js';
-import { type LogItem, type StateMark, stampOf } from './log-format.js';
+import { type LogItem, stampOf, type StateMark } from './log-format.js';
 import { readPart } from './parts.js';
 import type { Moment, Way } from './timeline.js';
 
@@ -54,7 +56,7 @@ export async function replayArchive(
 ): Promise<Replayed> {
   const state = await createState(scratch, { ...DEFAULT_STATE_OPTIONS, keepsHistory: false });
   try {
-    await installBase(state, folder.read(way.base.name), onProgress);
+    await installBase(state, folder.read(way.base.name), way.base.slot, onProgress);
     const replay = new Replay(state, way, moment);
     await replay.run(itemsAfter(folder, way));
     return { state, comparedThrough: replay.comparedThrough, changed: replay.changed };
@@ -66,27 +68,21 @@ export async function replayArchive(
 
 async function installBase(
   state: KvState,
-  source: AsyncIterable<Uint8Array>,
+  source: BackupBytes,
+  slot: Slot,
   onProgress: BackupProgress | undefined,
 ): Promise<void> {
-  const snapshot = await BackupSnapshot.open(source, onProgress);
-  const { head, compactRevision, leader } = snapshot.header;
+  // The backup's head is made for a new cluster. To replay the log, the state needs the revision and leader
+  // of the old one.
+  const headOf = ({ head, compactRevision, leader }: BackupHeader): StateHead => ({
+    ...head,
+    compactRevision,
+    leader,
+  });
   const installer = state.createInstaller();
-  const write = (chunk: Uint8Array): Promise<void> => asPromise((done) => installer.write(chunk, done));
-  try {
-    // The backup's head is made for a new cluster. To replay the log, the state needs the revision and leader
-    // of the old one.
-    await write(encodeItem({ type: 'head', head: { ...head, compactRevision, leader } }));
-    await asPromise((done) => snapshot.next(0, done));
-    for (;;) {
-      const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(0, done));
-      if (chunk === null) break;
-      await write(chunk);
-    }
-    await asPromise<void>((done) => installer.finish(head.appliedThrough, done));
-  } finally {
-    snapshot.close();
-  }
+  for await (const chunk of snapshotIn(source, new BackupDecoder(), headOf, onProgress))
+    await asPromise<void>((done) => installer.write(chunk, done));
+  await asPromise<void>((done) => installer.finish(slot, done));
 }
 
 async function* itemsAfter(folder: ArchiveFolder, { base, stretch }: Way): AsyncGenerator<LogItem> {

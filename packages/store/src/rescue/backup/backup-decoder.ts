@@ -6,18 +6,18 @@
  * with them.
  */
 import { createHash } from 'node:crypto';
-import { BLOCK_HEADER_BYTES } from '../../bytes/blocks.js';
-import { decodeChunk, StateRecords, isPresent } from '../../running/index.js';
-import { BackupError } from './backup-errors.js';
+import { type Block, BlockReader, SHA256_BYTES } from '../../bytes/blocks.js';
+import { readU53, U53_BYTES } from '../../bytes/bytes.js';
+import { decodeChunk, isPresent, StateRecords } from '../../running/index.js';
 import {
+  asDamage,
+  BACKUP_FILE,
   BACKUP_MAGIC,
   type BackupHeader,
-  type Block,
-  blockLength,
   damagedBackup,
   decodeBackupHeader,
-  decodeBlock,
-  decodeTrailer,
+  KINDS,
+  TRAILER_BYTES,
 } from './backup-format.js';
 
 /** A backup that was read to its end and is complete. */
@@ -33,13 +33,9 @@ export interface CheckedBackup {
 export class BackupDecoder {
   /** Null until it was read. */
   header: BackupHeader | null = null;
-  private readonly hash = createHash('sha256');
+  private readonly hash = createHash('sha256').update(BACKUP_MAGIC);
   private readonly state = new StateRecords();
-  private pending: Buffer[] = [];
-  private pendingBytes = 0;
-  /** Number of bytes that must have arrived before anything can be read. */
-  private wanted = BACKUP_MAGIC.length;
-  private magicRead = false;
+  private readonly blocks = new BlockReader(BACKUP_FILE);
   private through = false;
   private records = 0;
   private bytes = 0;
@@ -55,21 +51,20 @@ export class BackupDecoder {
    */
   push(bytes: Buffer): Buffer[] {
     this.bytes += bytes.length;
-    this.pending.push(bytes);
-    this.pendingBytes += bytes.length;
-    if (this.pendingBytes < this.wanted) return [];
-    const all = this.pending.length === 1 ? bytes : Buffer.concat(this.pending);
     const chunks: Buffer[] = [];
-    const rest = this.read(all, chunks);
-    this.pending = rest.length === 0 ? [] : [rest];
-    this.pendingBytes = rest.length;
+    if (this.through && bytes.length > 0) throw damagedBackup('it goes on after its end');
+    try {
+      for (const block of this.blocks.push(bytes)) this.take(block, chunks);
+    } catch (error) {
+      throw asDamage(error);
+    }
     return chunks;
   }
 
   /** To be called after the last byte. @throws BackupError damaged: the backup is cut short */
   finish(): CheckedBackup {
     const { header } = this;
-    if (!this.magicRead) throw notABackup();
+    if (!this.blocks.hasMagic) throw BACKUP_FILE.foreign();
     if (header === null || !this.through) throw damagedBackup('it is cut short');
     const { sessions, idempotency, leases } = this.state;
     return {
@@ -82,30 +77,9 @@ export class BackupDecoder {
     };
   }
 
-  /** Takes the complete blocks and returns the rest of the bytes. */
-  private read(all: Buffer, chunks: Buffer[]): Buffer {
-    let at = 0;
-    if (!this.magicRead) {
-      if (!all.subarray(0, BACKUP_MAGIC.length).equals(BACKUP_MAGIC)) throw notABackup();
-      this.magicRead = true;
-      this.hash.update(BACKUP_MAGIC);
-      at = BACKUP_MAGIC.length;
-    }
-    for (;;) {
-      const rest = all.subarray(at);
-      if (this.through && rest.length > 0) throw damagedBackup('it goes on after its end');
-      const length = blockLength(rest);
-      if (length === null || rest.length < length) {
-        this.wanted = length ?? BLOCK_HEADER_BYTES;
-        return rest;
-      }
-      const bytes = rest.subarray(0, length);
-      this.take(decodeBlock(bytes), bytes, chunks);
-      at += length;
-    }
-  }
-
-  private take({ kind, body }: Block, bytes: Buffer, chunks: Buffer[]): void {
+  private take({ kind: number, body, bytes }: Block, chunks: Buffer[]): void {
+    const kind = KINDS[number - 1];
+    if (kind === undefined) throw damagedBackup('a block has an unknown kind');
     if ((this.header === null) !== (kind === 'header'))
       throw damagedBackup('its header is missing or repeated');
     switch (kind) {
@@ -123,38 +97,24 @@ export class BackupDecoder {
   }
 
   private takeRecords(body: Buffer): void {
-    try {
-      for (const item of decodeChunk(body)) {
-        if (item.type !== 'record' || !isPresent(item.key))
-          throw damagedBackup('it holds something that is not a record of the state');
-        this.state.add(item.key, item.record);
-        this.records += 1;
-      }
-    } catch (error) {
-      throw asDamage(error);
+    for (const item of decodeChunk(body)) {
+      if (item.type !== 'record' || !isPresent(item.key))
+        throw damagedBackup('it holds something that is not a record of the state');
+      this.state.add(item.key, item.record);
+      this.records += 1;
     }
   }
 
   private takeTrailer(body: Buffer): void {
-    const { records, keys, sha256 } = decodeTrailer(body);
-    if (records !== this.records || keys !== this.state.keys)
+    if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has a wrong length');
+    const records = readU53(body, 0);
+    if (records !== this.records || readU53(body, U53_BYTES) !== this.state.keys)
       throw damagedBackup(`it should have ${records} records, but has ${this.records}`);
-    if (!sha256.equals(this.hash.digest())) throw damagedBackup('its hash does not match');
-    try {
-      if (this.header !== null) this.state.check(this.header.head);
-      this.state.finish();
-    } catch (error) {
-      throw asDamage(error);
-    }
+    if (!body.subarray(-SHA256_BYTES).equals(this.hash.digest()))
+      throw damagedBackup('its hash does not match');
+    if (this.header !== null) this.state.check(this.header.head);
+    this.state.finish();
+    if (this.blocks.pendingBytes > 0) throw damagedBackup('it goes on after its end');
     this.through = true;
   }
-}
-
-function notABackup(): BackupError {
-  return new BackupError('no-backup', 'this is not a backup of kvd, or is cut off in its first bytes');
-}
-
-function asDamage(error: unknown): BackupError {
-  if (error instanceof BackupError) return error;
-  return damagedBackup(error instanceof Error ? error.message : String(error));
 }

@@ -1,4 +1,5 @@
 /** The errors of backups, and of new clusters made from them. */
+import { ErrorOfKind } from '../../errors.js';
 
 /**
  * `damaged`: not what was written, or cut short. `no-backup`: not a backup. `newer-format`: a later version
@@ -8,12 +9,6 @@
 export type BackupErrorKind = 'damaged' | 'no-backup' | 'newer-format' | 'not-empty' | 'bad-request';
 
 /** A backup that cannot be trusted, or a restore that cannot be done. */
-export class BackupError extends Error {
-  readonly kind: BackupErrorKind;
-
-  constructor(kind: BackupErrorKind, message: string) {
-    super(message);
-    this.name = 'BackupError';
-    this.kind = kind;
-  }
+export class BackupError extends ErrorOfKind<BackupErrorKind> {
+  override name = 'BackupError';
 }

@@ -27,30 +27,33 @@ import {
   type Revision,
 } from '@kvd/protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/replica';
-import { BLOCK_HEADER_BYTES, blockOf, bodyLength, openBlock } from '../../bytes/blocks.js';
-import { readU53, U53_BYTES, writeU53 } from '../../bytes/bytes.js';
+import { type BlockFile, blockOf, SHA256_BYTES } from '../../bytes/blocks.js';
+import { U53_BYTES } from '../../bytes/bytes.js';
 import { leaderFields, type StateHead, stateHeadCodec } from '../../running/index.js';
 import { BackupError } from './backup-errors.js';
 
 export const BACKUP_MAGIC = Buffer.from('kvd backup\n');
+export const BACKUP_FILE: BlockFile = {
+  magic: BACKUP_MAGIC,
+  foreign: () =>
+    new BackupError('no-backup', 'this is not a backup of kvd, or is cut off in its first bytes'),
+  damaged: damagedBackup,
+};
 /** The highest format that this program reads. */
-export const BACKUP_FORMAT = 2;
+const BACKUP_FORMAT = 2;
 /**
  * Programs that know format 1 alone know no higher level than 4. They would take the level for damage, so they are told
  * by the format. From format 2 on, the level itself tells.
  */
 const LEVEL_OF_FORMAT_2 = 5;
 
-/** Blocks are about a page long, and single records are much smaller than this limit. */
-export const BLOCK_BYTES_MAX = 16 * 1024 * 1024;
-export const SHA256_BYTES = 32;
-const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
+export const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
 const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
 const HEADER_FIELDS_MAX = 24;
 const VERSION_BYTES_MAX = 64;
 
 export type BlockKind = 'header' | 'records' | 'trailer';
-const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
+export const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
 
 /** Where and when the backup was taken. */
 export interface BackupHeader {
@@ -69,18 +72,6 @@ export interface BackupHeader {
   readonly head: StateHead;
 }
 
-export interface BackupTrailer {
-  readonly records: number;
-  readonly keys: number;
-  /** Hash of every byte before the trailer. */
-  readonly sha256: Buffer;
-}
-
-export interface Block {
-  readonly kind: BlockKind;
-  readonly body: Buffer;
-}
-
 const writer = new MsgpackWriter();
 const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
   clusterId: ID,
@@ -91,26 +82,6 @@ const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup
 
 export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
   return blockOf(KINDS.indexOf(kind) + 1, body);
-}
-
-/**
- * The length of the block that begins here; null if more bytes are needed.
- * @throws BackupError damaged
- */
-export function blockLength(bytes: Buffer): number | null {
-  const length = bodyLength(bytes);
-  if (length === null) return null;
-  if (length > BLOCK_BYTES_MAX) throw damagedBackup(`a block claims to have ${length} bytes`);
-  return BLOCK_HEADER_BYTES + length;
-}
-
-/** @throws BackupError damaged */
-export function decodeBlock(block: Buffer): Block {
-  const opened = openBlock(block);
-  if (opened === null) throw damagedBackup('a block fails its checksum');
-  const kind = KINDS[opened.kind - 1];
-  if (kind === undefined) throw damagedBackup('a block has an unknown kind');
-  return { kind, body: opened.body };
 }
 
 /** @param forArchive the log will be replayed on this state, so nothing of its head may be missing */
@@ -148,8 +119,7 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
     reader.end('backup header');
     return header;
   } catch (error) {
-    if (error instanceof BackupError) throw error;
-    throw damagedBackup(error instanceof Error ? error.message : String(error));
+    throw asDamage(error);
   }
 }
 
@@ -157,24 +127,11 @@ function newer(what: string): BackupError {
   return new BackupError('newer-format', `a newer version made the backup: it has ${what}`);
 }
 
-export function encodeTrailer({ records, keys, sha256 }: BackupTrailer): Buffer {
-  const body = Buffer.alloc(TRAILER_BYTES);
-  writeU53(body, records, 0);
-  writeU53(body, keys, U53_BYTES);
-  sha256.copy(body, 2 * U53_BYTES);
-  return body;
-}
-
-/** @throws BackupError damaged */
-export function decodeTrailer(body: Buffer): BackupTrailer {
-  if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has a wrong length');
-  return {
-    records: readU53(body, 0),
-    keys: readU53(body, U53_BYTES),
-    sha256: body.subarray(2 * U53_BYTES),
-  };
-}
-
 export function damagedBackup(message: string): BackupError {
   return new BackupError('damaged', `the backup is damaged: ${message}`);
+}
+
+export function asDamage(error: unknown): BackupError {
+  if (error instanceof BackupError) return error;
+  return damagedBackup(error instanceof Error ? error.message : String(error));
 }

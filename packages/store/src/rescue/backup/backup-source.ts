@@ -1,13 +1,19 @@
-/** Checks a backup, or makes a new cluster from it. The caller says where its bytes come from. */
-import { type ClusterId, levelOf } from '@kvd/paxos';
-import type { Done } from '@kvd/replica';
+/** Checks a backup, reads its keys, or makes a new cluster from it. The caller says where its bytes come from. */
+import { type ClusterId, type ConfigurationAt, levelOf } from '@kvd/paxos';
+import type { Entry } from '@kvd/protocol';
+import type { SnapshotReader } from '@kvd/replica';
 import { asBuffer } from '../../bytes/bytes.js';
-import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
+import { decodeChunk, encodeItem, entryOf, KIND_KEY, type StateHead } from '../../running/index.js';
+import {
+  seedDirectories,
+  type SeededCluster,
+  type SeedMember,
+  type SeedRequest,
+} from '../seed/seed-directories.js';
 import { SLOT_STEP } from '../seed/seed-state.js';
-import { encodeItem } from '../../running/index.js';
 import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
 import { BackupError } from './backup-errors.js';
-import { type BackupHeader, damagedBackup } from './backup-format.js';
+import type { BackupHeader } from './backup-format.js';
 
 export type BackupBytes = AsyncIterable<Uint8Array>;
 
@@ -17,11 +23,21 @@ export type BackupProgress = (keys: number, of: number) => void;
 /** Reads the backup to its end. @throws BackupError it is not complete */
 export async function checkBackup(source: BackupBytes, onProgress?: BackupProgress): Promise<CheckedBackup> {
   const decoder = new BackupDecoder();
-  for await (const bytes of source) {
-    decoder.push(asBuffer(bytes));
-    onProgress?.(decoder.keys, decoder.header?.head.keys ?? 0);
-  }
+  for await (const _ of chunksOf(source, decoder, onProgress));
   return decoder.finish();
+}
+
+/** Yields the blocks of records that each piece of the source completes. */
+async function* chunksOf(
+  source: BackupBytes,
+  decoder: BackupDecoder,
+  onProgress?: BackupProgress,
+): AsyncGenerator<readonly Buffer[], void> {
+  for await (const bytes of source) {
+    const chunks = decoder.push(asBuffer(bytes));
+    onProgress?.(decoder.keys, decoder.header?.head.keys ?? 0);
+    yield chunks;
+  }
 }
 
 export interface RestoreRequest {
@@ -47,87 +63,81 @@ export async function restoreBackup(
   source: BackupBytes,
   { clusterId, members, revisionStep, onProgress }: RestoreRequest,
 ): Promise<Restored> {
-  const snapshot = await BackupSnapshot.open(source, onProgress);
-  const { configurations, appliedThrough } = snapshot.header.head;
-  const latest = configurations.at(-1)?.configuration;
-  if (latest === undefined)
-    throw new BackupError('bad-request', 'the backup comes from a cluster without members');
-  const cluster = await seedDirectories(directory, {
-    clusterId,
-    members,
-    slot: appliedThrough + SLOT_STEP,
-    snapshot,
-    revisionStep,
-    alpha: latest.alpha,
-    acceptQuorum: 0,
-    level: levelOf(latest),
-  });
-  return { backup: snapshot.finished(), cluster };
+  const decoder = new BackupDecoder();
+  const chunks = snapshotIn(source, decoder, ({ head }) => head, onProgress);
+  try {
+    let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
+    await first;
+    const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
+    const next: SnapshotReader['next'] = (_, done) => {
+      (first ?? chunks.next()).then(
+        ({ value }) => done(null, value),
+        (error: Error) => done(error, null),
+      );
+      first = null;
+    };
+    const request = {
+      clusterId,
+      members,
+      revisionStep,
+      slot: appliedThrough + SLOT_STEP,
+      ...termsOf(configurations, 'backup'),
+    };
+    const cluster = await seedDirectories(directory, {
+      ...request,
+      snapshot: { next, close: () => undefined },
+    });
+    return { backup: decoder.finish(), cluster };
+  } finally {
+    await chunks.return(null);
+  }
 }
 
-/** The backup as the stream of a snapshot. The stream ends only after the whole backup was checked. */
-export class BackupSnapshot {
-  private checked: CheckedBackup | null = null;
-  private stage: 'head' | 'records' | 'through' = 'head';
+/** What a new cluster keeps of the old one's configuration. @throws BackupError bad-request: there is none */
+export function termsOf(
+  configurations: readonly ConfigurationAt[],
+  what: string,
+): Pick<SeedRequest, 'alpha' | 'acceptQuorum' | 'level'> {
+  const latest = configurations.at(-1)?.configuration;
+  if (latest === undefined)
+    throw new BackupError('bad-request', `the ${what} comes from a cluster without members`);
+  return { alpha: latest.alpha, acceptQuorum: 0, level: levelOf(latest) };
+}
 
-  private constructor(
-    readonly header: BackupHeader,
-    private readonly decoder: BackupDecoder,
-    private readonly chunks: Buffer[],
-    private readonly source: AsyncIterator<Uint8Array>,
-    private readonly onProgress: BackupProgress | undefined,
-  ) {}
-
-  /** Reads the backup up to its header. @throws BackupError */
-  static async open(source: BackupBytes, onProgress?: BackupProgress): Promise<BackupSnapshot> {
-    const decoder = new BackupDecoder();
-    const iterator = source[Symbol.asyncIterator]();
-    const chunks: Buffer[] = [];
-    while (decoder.header === null) {
-      const { value, done } = await iterator.next();
-      if (done === true) {
-        decoder.finish();
-        throw damagedBackup('it has no header');
-      }
-      chunks.push(...decoder.push(asBuffer(value)));
+/** The backup as the chunks of a snapshot. Their end comes only after the whole backup was checked. @throws BackupError */
+export async function* snapshotIn(
+  source: BackupBytes,
+  decoder: BackupDecoder,
+  headOf: (header: BackupHeader) => StateHead,
+  onProgress?: BackupProgress,
+): AsyncGenerator<Uint8Array, null> {
+  let hasHead = false;
+  for await (const chunks of chunksOf(source, decoder, onProgress)) {
+    if (!hasHead && decoder.header !== null) {
+      hasHead = true;
+      yield encodeItem({ type: 'head', head: headOf(decoder.header) });
     }
-    return new BackupSnapshot(decoder.header, decoder, chunks, iterator, onProgress);
+    yield* chunks;
   }
+  yield encodeItem({ type: 'end', records: decoder.finish().records });
+  return null;
+}
 
-  next(_bytesMax: number, done: Done<Uint8Array | null>): void {
-    this.nextChunk().then(
-      (chunk) => done(null, chunk),
-      (error: unknown) => done(error instanceof Error ? error : damagedBackup(String(error)), null),
-    );
-  }
-
-  close(): void {
-    this.stage = 'through';
-    // The source may have failed, and has reported that.
-    this.source.return?.().catch(() => {});
-  }
-
-  /** @throws BackupError it was not read to its end */
-  finished(): CheckedBackup {
-    return this.checked ?? this.decoder.finish();
-  }
-
-  private async nextChunk(): Promise<Uint8Array | null> {
-    if (this.stage === 'through') return null;
-    if (this.stage === 'head') {
-      this.stage = 'records';
-      return encodeItem({ type: 'head', head: this.header.head });
+/**
+ * Yields the entries in the order of their keys. It does not read to the end, so the backup must have been checked
+ * before. @throws BackupError
+ */
+export async function* entriesOfBackup(
+  source: BackupBytes,
+  /** An empty `to` means no upper bound. */
+  { from, to }: { readonly from: Uint8Array; readonly to: Uint8Array },
+): AsyncGenerator<Entry, void, void> {
+  for await (const chunks of chunksOf(source, new BackupDecoder())) {
+    for (const item of chunks.flatMap(decodeChunk)) {
+      if (item.type !== 'record' || item.key[0] !== KIND_KEY) continue;
+      const key = item.key.subarray(1);
+      if (to.length > 0 && Buffer.compare(key, to) >= 0) return;
+      if (Buffer.compare(key, from) >= 0) yield entryOf(key, item.record);
     }
-    for (;;) {
-      const chunk = this.chunks.shift();
-      if (chunk !== undefined) return chunk;
-      const { value, done } = await this.source.next();
-      if (done === true) break;
-      this.chunks.push(...this.decoder.push(asBuffer(value)));
-      this.onProgress?.(this.decoder.keys, this.header.head.keys);
-    }
-    this.checked = this.decoder.finish();
-    this.stage = 'through';
-    return encodeItem({ type: 'end', records: this.checked.records });
   }
 }

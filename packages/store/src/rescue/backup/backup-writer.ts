@@ -3,19 +3,14 @@
  * nobody has to hold the whole backup in memory. The caller sends or stores the parts.
  */
 import { createHash } from 'node:crypto';
-import type { ClusterId, ReplicaId } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
+import { endBodyOf } from '../../bytes/blocks.js';
 import { decodeChunk, encodeItem, type StateSnapshot } from '../../running/index.js';
 import { run, type Steps, wait } from '../../steps.js';
 import { withoutHistory } from '../seed/seed-state.js';
-import { BACKUP_MAGIC, encodeBackupHeader, encodeBlock, encodeTrailer } from './backup-format.js';
+import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
 
-export interface BackupOrigin {
-  readonly version: string;
-  readonly clusterId: ClusterId;
-  readonly replicaId: ReplicaId;
-  readonly wallMs: number;
-}
+export type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;
 
 export class BackupWriter {
   private readonly hash = createHash('sha256');
@@ -76,9 +71,7 @@ export class BackupWriter {
 
   private ending(): Buffer {
     this.ended = true;
-    const { keys } = this.snapshot.head;
-    const sha256 = this.hash.digest();
-    return encodeBlock('trailer', encodeTrailer({ records: this.records, keys, sha256 }));
+    return encodeBlock('trailer', endBodyOf([this.records, this.snapshot.head.keys], this.hash.digest()));
   }
 
   private hashed(part: Buffer): Buffer {

@@ -18,38 +18,38 @@
 import { levelOf, type Slot } from '@kvd/paxos';
 import { type ClusterMs, JOURNALS_LEVEL, type Revision } from '@kvd/protocol';
 import {
-  IdempotencyTable,
-  JournalTable,
-  numberIn,
-  LeaseTable,
-  RightsTable,
   decodeRevisions,
-  leaseOf,
-  modRevisionOf,
-  StateRecords,
   emptyHead,
   FLUSHES_END,
   flushKey,
   GENERATION_MAX,
   generationOf,
   generationRanges,
+  IdempotencyTable,
+  JournalTable,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
   KIND_LEASE,
   KIND_REVISION,
   KIND_RIGHTS,
+  leaseOf,
+  LeaseTable,
+  modRevisionOf,
+  numberIn,
   PREFIX_BYTES,
   presentRange,
+  readLease,
+  RightsTable,
   STATE_HEAD_KEY,
   type StateHead,
   stateKey,
+  StateRecords,
   unsealFlush,
   unsealStateHead,
   userKey,
 } from '../../running/index.js';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
-import { readLease } from '../../bytes/lease-name.js';
 import { unseal } from '../../bytes/sealed.js';
 import type { OrderedStore, Pair } from '../../database/ordered-store.js';
 import { StoreError } from '../../errors.js';

@@ -7,10 +7,16 @@
  * begins with chosenThrough = cutThrough = slot, so phase 1 begins above it. The oldest configuration also
  * governs the slots that no configuration is old enough for (ConfigurationHistory.at), as on any replica that
  * began with a snapshot.
+ *
+ * In each directory the side file is written first and identity.json last. So an interrupted one is a used one without
+ * an identity. kvd sets it aside and does not found a cluster with it.
  */
+import { existsSync, readdirSync, rmSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import {
   type ClusterId,
   type Configuration,
+  type Identity,
   type Member,
   type MemberRole,
   type ReplicaId,
@@ -18,15 +24,25 @@ import {
   whyImpossible,
 } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/replica';
-import { existsSync, readdirSync, rmSync } from 'node:fs';
-import { join, resolve } from 'node:path';
-import { BackupError } from '../backup/backup-errors.js';
-import { FileDisk, makeDirectory } from '../../running/index.js';
-import { damaged } from '../../errors.js';
+import type { Done, SnapshotReader } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
-import { type DirectorySeed, SeededDirectory, type StateHashes } from './seed-directory.js';
-import { SeededState } from './seed-state.js';
+import { damaged } from '../../errors.js';
+import {
+  encodeIdentity,
+  FileDisk,
+  FORMAT_OF_LEVEL_0,
+  FORMAT_VERSION,
+  formatLogOps,
+  formatSide,
+  formatStateOps,
+  freshLog,
+  freshState,
+  KvState,
+  makeDirectory,
+  OrderedLogStore,
+} from '../../running/index.js';
+import { BackupError } from '../backup/backup-errors.js';
+import { seededChunk, type StateSeed } from './seed-state.js';
 
 export interface SeedMember {
   readonly replicaId: ReplicaId;
@@ -94,60 +110,84 @@ export async function seedDirectories(directory: string, request: SeedRequest): 
 }
 
 async function seedAll(places: readonly string[], request: SeedRequest): Promise<SeededCluster> {
-  const { clusterId, slot, revisionStep } = request;
-  const disks = places.map((place) => {
-    makeDirectory(place);
-    return new FileDisk(place);
-  });
-  const configuration = configurationOf(
-    request,
-    disks.map((disk) => disk.newIncarnation()),
-  );
-  const configurations = [{ slot, configuration }];
-  const founding = request.members.map(foundingEntry).join(',');
-  const seeds = configuration.members.map((member): DirectorySeed => {
-    const { replicaId, incarnation, role } = member;
-    const hasState = role !== 'witness';
-    return { identity: { replicaId, incarnation }, clusterId, founding, slot, configurations, hasState };
-  });
-  const directories = disks.map((disk, i) => new SeededDirectory(disk, seeds[i] as DirectorySeed));
-  const state = new SeededState({ slot, configurations, revisionStep });
-  try {
-    for (const each of directories) await each.begin();
-    await copy(request.snapshot, state, directories);
-    let hashes: StateHashes | null = null;
-    for (const each of directories) hashes = (await each.finish()) ?? hashes;
-    const { head } = state;
-    if (head === null || hashes === null) throw damaged('the snapshot is empty');
-    // Only now, when all are complete. Without an identity, a directory cannot be started.
-    for (const each of directories) each.release();
-    const { revision, compactRevision, keys } = head;
+  const { clusterId, slot, revisionStep, level } = request;
+  const seeds = request.members.map(({ replicaId, role }, i) => {
+    const path = places[i] ?? '';
+    makeDirectory(path);
+    const disk = new FileDisk(path);
     return {
-      clusterId,
-      slot,
-      revision,
-      compactRevision,
-      keys,
-      ...hashes,
-      directories: seeds.map(({ identity }, i) => ({ ...identity, path: places[i] ?? '' })),
+      path,
+      disk,
+      witness: role === 'witness',
+      identity: { replicaId, incarnation: disk.newIncarnation() },
     };
+  });
+  const incarnations = seeds.map(({ identity }) => identity.incarnation);
+  const configurations = [{ slot, configuration: configurationOf(request, incarnations) }];
+  const states: KvState[] = [];
+  try {
+    for (const { disk, identity, witness } of seeds) {
+      await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
+      if (witness) continue;
+      const store = await disk.openStore('state', true);
+      await asPromise<void>((done) => store.batch(formatStateOps(), done));
+      states.push(new KvState(store, freshState()));
+    }
+    await install(request, { slot, configurations, revisionStep }, states);
   } finally {
-    for (const each of directories) await each.close();
+    for (const state of states) await asPromise<void>((done) => state.close(done));
+  }
+  // Only now, when all are complete. Without an identity, a directory cannot be started. The members have a
+  // configuration, so they never found a cluster.
+  const founding = request.members.map(foundingEntry).join(',');
+  const format = level > 0 ? FORMAT_VERSION : FORMAT_OF_LEVEL_0;
+  for (const { disk, identity, witness } of seeds)
+    disk.writeText(
+      'identity.json',
+      encodeIdentity({ format, level, ...identity, clusterId, founding, mayFound: false, witness }),
+    );
+  // A cluster has at least one member that is no witness.
+  const { revision, compactRevision, keys, contentHash, stateHash } = states[0] as KvState;
+  const directories = seeds.map(({ identity, path }) => ({ ...identity, path }));
+  return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
+}
+
+async function formatLog(
+  disk: FileDisk,
+  identity: Identity,
+  cut: Parameters<OrderedLogStore['write']>[0],
+): Promise<void> {
+  const loaded = freshLog(identity);
+  disk.createSide(formatSide(loaded.recovered.marker));
+  disk.sync();
+  // Made now and not with the identity: a crash between two of those would leave a part of the members.
+  disk.setReserve(true);
+  const store = await disk.openStore('log', true);
+  await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
+  // Only called when a failed log is opened again, which does not happen here.
+  const verify = (done: Done<void>): void => done(damaged('a log that is being made'), undefined);
+  const log = new OrderedLogStore({ store, side: disk.openSide(), verify }, loaded);
+  try {
+    await asPromise<number>((done) => log.write(cut, done));
+  } finally {
+    await asPromise<void>((done) => log.close(done));
   }
 }
 
-/** Reads the snapshot once. All directories get a chunk before the next one is read. */
-async function copy(
-  snapshot: SeedRequest['snapshot'],
-  state: SeededState,
-  directories: readonly SeededDirectory[],
+/** Reads the snapshot once. All states get a chunk before the next one is read, and each checks the whole. */
+async function install(
+  { snapshot }: SeedRequest,
+  seed: StateSeed,
+  states: readonly KvState[],
 ): Promise<void> {
+  const installers = states.map((state) => state.createInstaller());
   for (;;) {
     const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(PAGE_BYTES_MAX, done));
-    if (chunk === null) return;
-    const turned = state.turn(chunk);
-    if (turned.length > 0) await Promise.all(directories.map((each) => each.write(turned)));
+    if (chunk === null) break;
+    const turned = seededChunk(chunk, seed);
+    await Promise.all(installers.map((each) => asPromise<void>((done) => each.write(turned, done))));
   }
+  for (const each of installers) await asPromise<void>((done) => each.finish(seed.slot, done));
 }
 
 function configurationOf(request: SeedRequest, incarnations: readonly string[]): Configuration {

@@ -43,38 +43,14 @@ export interface StateSeed {
   readonly revisionStep: number;
 }
 
-export class SeededState {
-  /** The head of the snapshot; null until it has come. */
-  source: StateHead | null = null;
-  /** The head of the new state. */
-  head: StateHead | null = null;
-  private arrived = 0;
-
-  constructor(private readonly seed: StateSeed) {}
-
-  /** @throws StoreError damaged; BackupError bad-request if there is no room above the snapshot */
-  turn(chunk: Uint8Array): Buffer {
-    const parts: Buffer[] = [];
-    for (const item of decodeChunk(chunk)) parts.push(encodeItem(this.turnItem(item)));
-    return Buffer.concat(parts);
-  }
-
-  private turnItem(item: SnapshotItem): SnapshotItem {
-    switch (item.type) {
-      case 'head':
-        this.source = item.head;
-        this.head = seededHead(item.head, this.seed);
-        return { type: 'head', head: this.head };
-      case 'record':
-        this.arrived += 1;
-        if (!isPresent(item.key)) throw damaged('the snapshot has records of the history');
-        return item;
-      case 'end':
-        if (item.records !== this.arrived)
-          throw damaged(`${item.records} records were sent, ${this.arrived} arrived`);
-        return item;
-    }
-  }
+/** @throws StoreError damaged; BackupError bad-request if there is no room above the snapshot */
+export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
+  const turned = (item: SnapshotItem): SnapshotItem => {
+    if (item.type === 'record' && !isPresent(item.key))
+      throw damaged('the snapshot has records of the history');
+    return item.type === 'head' ? { type: 'head', head: seededHead(item.head, seed) } : item;
+  };
+  return Buffer.concat(decodeChunk(chunk).map(turned).map(encodeItem));
 }
 
 /** The head of a state without history and leader. Nothing below its revision can be read. */

@@ -5,14 +5,13 @@
 import { isOfPrograms, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { TakenRevision } from '@kvd/replica';
 import { compareText, keyBytes } from '../../bytes/bytes.js';
-import type { Hash64 } from '../../bytes/content-hash.js';
+import { Hash64 } from '../../bytes/content-hash.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { HistoryBuffer } from '../history/history-buffer.js';
-import { EVENT_BYTES, type StoredEvent } from '../history/history-records.js';
-import { EventList } from '../history/large-revision.js';
 import { HistoryMeter } from '../history/history-meter.js';
-import { RecentHashes } from '../history/recent-hashes.js';
+import { EVENT_BYTES, type StoredEvent } from '../history/history-records.js';
+import { EventList } from '../history/revision-log.js';
 import {
   checkRecord,
   entryOf,
@@ -117,7 +116,7 @@ export class KeySpace {
     const stored = this.loadStored(key);
     if (stored === null || !isStub(stored)) return stored;
     const record = this.withValue(keyBytes(key), stored);
-    this.writeBack.remember(key, record);
+    this.writeBack.cache.set(key, record);
     return record;
   }
 
@@ -126,7 +125,7 @@ export class KeySpace {
     const diskKey = kvKey(this.prefix, key);
     const bytes = this.store.get(diskKey);
     const record = bytes === undefined ? null : checkRecord(userKey(diskKey), bytes);
-    if (record === null || !isStub(record)) this.writeBack.remember(key, record);
+    if (record === null || !isStub(record)) this.writeBack.cache.set(key, record);
     return record;
   }
 
@@ -149,7 +148,7 @@ export class KeySpace {
     const events: StoredEvent[] = [];
     for (const change of changes) events.push(this.change(change));
     this.measure(changes[0]?.key ?? '', bytesOfNote(note));
-    this.history.addRevision({ revision: this.revision, note, events });
+    this.history.active.revisions.add({ revision: this.revision, note, events });
     if (this.watched) this.tell(changes, note);
     return this.revision;
   }
@@ -164,7 +163,7 @@ export class KeySpace {
       this.delete(change);
       return change;
     });
-    this.history.addLargeRevision(revision, note, new EventList(events));
+    this.history.active.revisions.addLarge(revision, note, new EventList(events));
     if (this.watched) this.taken.push({ revision, note, events: [], untold: hullOf(changes) });
     return revision;
   }
@@ -193,8 +192,8 @@ export class KeySpace {
     this.measure(keys[0] ?? '', bytes);
     this.keys -= victims.length;
     this.hash.subtract(victims.hash);
-    this.history.addDeletion(victims, this.revision);
-    this.writeBack.delete(victims);
+    this.history.active.addDeletion(victims, this.revision);
+    this.writeBack.active.delete(victims);
     if (victims.leased === 0) return;
     for (const [i, key] of victims.keys.entries())
       this.moveLease(key, leaseOf(victims.recordAt(i) as KvRecord), 0);
@@ -236,7 +235,7 @@ export class KeySpace {
     if (before === null) this.keys += 1;
     else {
       this.hash.subtractHalves(hashA(before), hashB(before));
-      this.history.addVersion(key, before, this.revision);
+      this.history.active.addVersion(key, before, this.revision);
     }
     if (after === null) this.keys -= 1;
     else this.hash.addHalves(hashA(after), hashB(after));
@@ -277,7 +276,7 @@ export class KeySpace {
   /** A copy of the record with its value. Takes the value from the cache if the record is still there. */
   private superseded(key: string, record: KvRecord): KvRecord {
     if (!isStub(record)) return Buffer.from(record);
-    const cached = this.writeBack.cached(key);
+    const cached = this.writeBack.cache.get(key);
     const isIt = cached && modRevisionOf(cached) === modRevisionOf(record);
     return isIt ? cached : this.withValue(keyBytes(key), record);
   }
@@ -296,4 +295,37 @@ function hullOf(changes: readonly (Change | Victims)[]): TakenRevision['untold']
   );
   const inOrder = ends.sort(compareText);
   return { from: keyBytes(inOrder[0] ?? ''), to: keyBytes(`${inOrder.at(-1) ?? ''}\0`) };
+}
+
+// The hash of all keys after each of the latest revisions, since the state was loaded.
+
+/** How many revisions have their hash kept. Together they take half a megabyte. */
+const KEPT = 2 ** 16;
+
+class RecentHashes {
+  /** Two numbers for each revision. New ones overwrite the oldest. */
+  private readonly halves = new Uint32Array(2 * KEPT);
+  private first: Revision;
+  private end: Revision;
+
+  /** @param next the revision that will be added first */
+  constructor(next: Revision) {
+    this.first = next;
+    this.end = next;
+  }
+
+  /** Adds the hash of the next revision. */
+  add({ a, b }: Hash64): void {
+    const place = 2 * (this.end % KEPT);
+    this.halves[place] = a;
+    this.halves[place + 1] = b;
+    this.end += 1;
+    this.first = Math.max(this.first, this.end - KEPT);
+  }
+
+  at(revision: Revision): Hash64 | undefined {
+    if (revision < this.first || revision >= this.end) return undefined;
+    const place = 2 * (revision % KEPT);
+    return new Hash64(this.halves[place], this.halves[place + 1]);
+  }
 }

@@ -22,7 +22,7 @@ import {
 import { keyBytes, keyText, numberKey, U53_BYTES } from '../../bytes/bytes.js';
 import { Hash64, recordHash } from '../../bytes/content-hash.js';
 import { grownRecord } from '../../bytes/grown-record.js';
-import { type LeaseName, longLeaseId, readLease, writeLease } from '../../bytes/lease-name.js';
+import { type LeaseName, longLeaseId, readLease, writeLease } from '../state/kv-record.js';
 import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';

@@ -38,7 +38,6 @@ import {
 import { compareLeaders, type LeaderBallot } from '@kvd/replica';
 import { keyText } from '../../bytes/bytes.js';
 import type { Hash64 } from '../../bytes/content-hash.js';
-import { leaseName } from '../../bytes/lease-name.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import type { Steps } from '../../steps.js';
 import { VersionSpans } from '../history/version-spans.js';
@@ -47,6 +46,7 @@ import type { QueueIndex } from '../queues/queue-index.js';
 import { asText, QUEUES, type QueueTable } from '../queues/queue-table.js';
 import { addConfiguration, levelAt, trimConfigurations } from '../state/configurations.js';
 import type { TextRange } from '../state/key-range.js';
+import { leaseName } from '../state/kv-record.js';
 import type { KvStateOptions } from '../state/kv-state-options.js';
 import type { LoadedState, Tables } from '../state/state-loader.js';
 import { type Retention, type StateHead, stateKey } from '../state/state-records.js';
@@ -393,11 +393,12 @@ export class StateModel {
   refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
     const command = plainOf(decoded);
     if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
-    const live = this.live(ranges, { deleted: 0 });
-    if (command.type !== 'txn') return tooLarge(live(command));
-    const numbers = new NewNumbers(this.journals, NOBODY);
-    const call = { ...this.txnCall, bytesMax: TXN_RESULT_BYTES_MAX, position: 0, wallMs: 0 };
-    return tooLarge(runTxn(this.space, command, { ...call, liveIn: live, numbers }));
+    const call = { ranges, inSlot: { deleted: 0 }, taker: NOBODY, position: 0, wallMs: 0 };
+    return tooLarge(
+      command.type === 'txn'
+        ? runTxn(this.space, command, this.txnCall(call))
+        : this.live(ranges, call.inSlot)(command),
+    );
   }
 
   private run(decoded: Decoded, call: Call): CommandResult {
@@ -643,23 +644,16 @@ export class StateModel {
 
   private tendQueues({ queues, times }: CommandOf<'tend-queues'>, call: Call): CommandResult {
     const { space, clusterMs } = this;
-    const { position, wallMs } = call;
+    const { wallMs } = call;
     const success = this.dealer.operationsOf(times, wallMs);
-    const numbers = new NewNumbers(this.journals, call.taker);
+    const txnCall = this.txnCall(call);
     const done = runTxn(
       space,
       { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] },
-      {
-        ...this.txnCall,
-        liveIn: this.live(call.ranges, call.inSlot),
-        numbers,
-        position,
-        wallMs,
-        bytesMax: TXN_RESULT_BYTES_MAX,
-      },
+      txnCall,
     );
     if (isFailure(done)) return done;
-    numbers.commit(clusterMs);
+    txnCall.numbers.commit(clusterMs);
     const due = queues.flatMap((name) => this.queues.get(asText(name)) ?? []);
     const note = { ...NO_NOTE, wallMs, clusterMs: this.notedMs, reason: 'time has come for jobs' };
     const changes = this.withJobs(done.changes as readonly Change[], note, due);
@@ -667,25 +661,39 @@ export class StateModel {
     return DONE;
   }
 
-  private get txnCall(): Pick<TxnCall, 'queues' | 'level'> {
-    return { queues: this.queues, level: this.slotLevel };
+  private txnCall(
+    {
+      ranges,
+      inSlot,
+      taker,
+      position,
+      wallMs,
+    }: Pick<Call, 'ranges' | 'inSlot' | 'taker' | 'position' | 'wallMs'>,
+    bytesMax = TXN_RESULT_BYTES_MAX,
+  ): TxnCall {
+    const numbers = new NewNumbers(this.journals, taker);
+    return {
+      liveIn: this.live(ranges, inSlot),
+      numbers,
+      queues: this.queues,
+      level: this.slotLevel,
+      bytesMax,
+      position,
+      wallMs,
+    };
   }
 
   private txn(command: TxnCommand, call: Call, session: Session | null): CommandResult {
     const isKept = mayChange(command) || call.idempotencyKey.length > 0;
-    const bytesMax = isKept ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX;
-    const numbers = new NewNumbers(this.journals, call.taker);
-    const { position, wallMs } = call;
-    const live = this.live(call.ranges, call.inSlot);
-    const spot = { ...this.txnCall, position, wallMs };
-    const done = runTxn(this.space, command, { ...spot, liveIn: live, numbers, bytesMax });
+    const txnCall = this.txnCall(call, isKept ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX);
+    const done = runTxn(this.space, command, txnCall);
     if (isFailure(done)) return done;
     const { succeeded, changes, results } = done;
     const result = { type: 'txn', revision: this.revision, succeeded, results } as const;
     if (isKept && !this.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
-    numbers.commit(this.clusterMs);
+    txnCall.numbers.commit(this.clusterMs);
     for (const change of changes)
       if (!(change instanceof Victims) && change.after !== null) this.noteNumber(change.key, call);
     return { ...result, revision: this.commit(changes, this.note(command.origin, call, session)) };

@@ -5,7 +5,10 @@
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitAsked } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import { run, type Steps } from '../../steps.js';
+import { SerialQueue } from '../../database/serial-queue.js';
+import { run, runInTurn, type Steps } from '../../steps.js';
+import { type TextRange, textRangeOf } from '../state/key-range.js';
+import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
 import type { Layer } from '../state/write-back.js';
 import {
   decode,
@@ -16,17 +19,22 @@ import {
   levelNeeded,
   NO_BATCH,
   plainOf,
+  type RangeGroup,
+  type RangeRead,
 } from './batches.js';
 import {
   changesMax,
+  GroupTally,
+  keysMaxOf,
   largeLeasesOf,
+  type LoadedRange,
   loadLeased,
+  loadRange,
   loadRanges,
   NO_RANGES,
   type PreparedRanges,
   rangesPerSlotMax,
 } from './delete-ranges.js';
-import { Foresight } from './foresight.js';
 import type { StateModel } from './model.js';
 
 interface Prepared {
@@ -36,7 +44,7 @@ interface Prepared {
 }
 
 export class Preparation {
-  private readonly foresight = new Foresight();
+  readonly foresight = new Foresight();
   /** What was read for the slot that is applied next. */
   private prepared: Prepared | null = null;
 
@@ -98,11 +106,6 @@ export class Preparation {
     });
   }
 
-  /** Called when a flush begins. Later changes go into the layer `active`. */
-  onFreeze(active: Layer): void {
-    this.foresight.onFreeze(active);
-  }
-
   /** Called when the state is replaced by another one. */
   clear(): void {
     this.foresight.clear();
@@ -112,4 +115,120 @@ export class Preparation {
 
 function batchIn(value: Value): DecodedBatch {
   return value.type === 'batch' ? decodeSlot(value.bytes) : NO_BATCH;
+}
+
+// What a leader reads for a range deletion or compare before it proposes the command. Apply must not wait for the disk,
+// so these reads come first (delete-ranges.ts). If the leader reads them before the proposal, no other
+// command waits for them.
+//
+// The result of the command does not depend on this. Apply uses what was read here together with the layers
+// that were written since. If something is missing, because another leader proposed the command or much has
+// changed, it is read before apply.
+
+/** Keys kept for all commands on their way through the log. A single range may have more. */
+const KEYS_KEPT_MAX = 800_000;
+/** What was read is dropped after this many flushes, because the command will not come any more. */
+const FLUSHES_MAX = 64;
+/** Keys read beyond what a command may delete, because commands before it may take some away. */
+const MARGIN = 150_000;
+
+interface Foreseen extends LoadedRange {
+  readonly range: TextRange;
+  /** True if the disk has more keys in the range. */
+  readonly isCut: boolean;
+  readonly layers: Layer[];
+}
+
+type Loaded = ReadonlyMap<RangeRead, LoadedRange>;
+
+class Foresight {
+  private readonly queue = new SerialQueue();
+  private kept: Foreseen[] = [];
+  /** Layers that are newer than the read under way; null when there is none. */
+  private layers: Layer[] | null = null;
+  private epoch = 0;
+
+  /** Reads the ranges of a command; null: the state was replaced. One at a time, because the leader serves others too. */
+  read(model: StateModel, groups: readonly RangeGroup[], done: Done<Loaded | null>): void {
+    runInTurn(this.queue, model.store, this.load(model, groups, this.epoch), done);
+  }
+
+  private *load(model: StateModel, groups: readonly RangeGroup[], epoch: number): Steps<Loaded | null> {
+    const loaded = new Map<RangeRead, LoadedRange>();
+    const isAlone = groups.length === 1 && groups[0]?.length === 1;
+    for (const group of groups) {
+      // A command with a compare of too many keys is refused, so it is not proposed. So is a deletion of too
+      // many keys, unless its branch is not taken.
+      const margin = isAlone || group.some(isCompare) ? 1 : MARGIN;
+      const tally = new GroupTally(margin - 1);
+      for (const read of group) {
+        if (epoch !== this.epoch || tally.isTooMuch) break;
+        const layers = model.space.writeBack.layers();
+        this.layers = layers;
+        let found;
+        try {
+          found = yield* loadRange(model, layers, read, margin, tally);
+        } finally {
+          this.layers = null;
+        }
+        loaded.set(read, found);
+        if (epoch === this.epoch && (margin > 1 || !found.isCut))
+          this.keep({ ...found, range: textRangeOf(read), layers });
+      }
+    }
+    return epoch === this.epoch ? loaded : null;
+  }
+
+  /**
+   * Returns what was read for the ranges of a batch. Other commands of the batch may take away up to
+   * `changes` keys. A read that stopped early is enough if more keys than are allowed remain in any case.
+   */
+  take(ranges: readonly RangeRead[], changes: number): Loaded {
+    const taken = new Map<RangeRead, Foreseen>();
+    if (this.kept.length === 0) return taken;
+    const byRange = new Map<string, Foreseen[]>();
+    for (const foreseen of this.kept) {
+      const name = nameOf(foreseen.range);
+      const others = byRange.get(name);
+      if (others === undefined) byRange.set(name, [foreseen]);
+      else others.push(foreseen);
+    }
+    for (const command of ranges) {
+      const found = byRange
+        .get(nameOf(textRangeOf(command)))
+        ?.findLast((foreseen) => isEnough(foreseen, keysMaxOf(command) + changes));
+      if (found !== undefined) taken.set(command, found);
+    }
+    const used = new Set(taken.values());
+    this.kept = this.kept.filter((foreseen) => !used.has(foreseen));
+    return taken;
+  }
+
+  /** Called when a flush begins. Later changes go into the layer `active`. */
+  onFreeze(active: Layer): void {
+    this.layers?.unshift(active);
+    for (const { layers } of this.kept) layers.unshift(active);
+    this.kept = this.kept.filter(({ layers }) => layers.length <= FLUSHES_MAX);
+  }
+
+  /** Called when the state is replaced by another one. */
+  clear(): void {
+    this.epoch += 1;
+    this.kept = [];
+    this.layers = null;
+  }
+
+  private keep(foreseen: Foreseen): void {
+    this.kept.push(foreseen);
+    let keys = this.kept.reduce((sum, { victims }) => sum + victims.length, 0);
+    while (this.kept.length > 1 && keys > KEYS_KEPT_MAX) keys -= this.kept.shift()?.victims.length ?? 0;
+  }
+}
+
+function nameOf({ from, to }: TextRange): string {
+  return `${from.length} ${from}${to}`;
+}
+
+function isEnough({ range, victims, isCut, layers }: Foreseen, keys: number): boolean {
+  return !isCut || victims.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
 }

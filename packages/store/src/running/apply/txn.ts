@@ -28,7 +28,7 @@ import { entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js'
 import { errorResult, type Failure, type RangeRead } from './batches.js';
 import type { NewNumbers } from './journals.js';
 import type { Change, KeySpace } from './key-space.js';
-import { Victims } from './victims.js';
+import { areIn, Victims } from './victims.js';
 
 export interface TxnDone {
   readonly succeeded: boolean;
@@ -152,7 +152,7 @@ class Branch {
   private recordOf(key: string): KvRecord | null {
     const change = this.changes.get(key);
     if (change !== undefined) return change instanceof Victims ? null : change.after;
-    return this.deleted.some((victims) => victims.indexOf(key) >= 0) ? null : this.space.lookup(key);
+    return areIn(this.deleted, key) ? null : this.space.lookup(key);
   }
 
   /** The decoder refuses branches that name a key twice, but the state has made some of these keys. */

@@ -138,3 +138,8 @@ export class Victims {
 }
 
 const NOT_KEPT = -1;
+
+/** True if the key is among the deleted ones. */
+export function areIn(deleted: readonly Victims[], key: string): boolean {
+  return deleted.some((victims) => victims.indexOf(key) >= 0);
+}

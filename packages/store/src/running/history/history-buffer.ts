@@ -2,22 +2,21 @@
  * The history that is not on disk yet: earlier versions of keys, and what revisions did. It has two layers,
  * which are frozen and flushed together with those of write-back.ts.
  */
-import type { HistoryPosition, Revision, RevisionNote } from '@kvd/protocol';
-import type { Victims } from '../apply/victims.js';
+import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { ByteArena } from '../../bytes/byte-arena.js';
 import { addSealed, Hash64 } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
+import type { Victims } from '../apply/victims.js';
 import { type KvRecord, modRevisionOf } from '../state/kv-record.js';
 import { hasNewValue, valueOp } from '../state/values-apart.js';
 import {
-  type RevisionDone,
-  type RevisionPart,
+  type LoggedRecord,
   revisionKey,
+  type RevisionPart,
   sealVersion,
   type Version,
 } from './history-records.js';
-import type { EventList } from './large-revision.js';
 import { RevisionLog } from './revision-log.js';
 import type { VersionSpans } from './version-spans.js';
 
@@ -119,22 +118,6 @@ export class HistoryBuffer {
     return Math.max(active.versionCount, active.revisions.count) + (frozen?.revisions.count ?? 0);
   }
 
-  addVersion(key: string, record: KvRecord, superseded: Revision): void {
-    this.active.addVersion(key, record, superseded);
-  }
-
-  addDeletion(victims: Victims, superseded: Revision): void {
-    this.active.addDeletion(victims, superseded);
-  }
-
-  addRevision(done: RevisionDone): void {
-    this.active.revisions.add(done);
-  }
-
-  addLargeRevision(revision: Revision, note: RevisionNote, events: EventList): void {
-    this.active.revisions.addLarge(revision, note, events);
-  }
-
   /** The version of the key that this revision made, if it is in memory. */
   versionOf(key: string, revision: Revision): Version | undefined {
     return this.find(key, (version) => version.revision === revision);
@@ -157,7 +140,7 @@ export class HistoryBuffer {
 
   /** What revisions from `revision` on did, if it is in memory. The first record may begin earlier. */
   revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
-    return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records]
+    return this.records()
       .filter(({ through }) => through >= revision)
       .map((record) => record.snapshot());
   }
@@ -165,7 +148,7 @@ export class HistoryBuffer {
   /** What was done before this event, if it is in memory, the newest first. */
   revisionsBefore({ revision, index }: HistoryPosition): (() => readonly RevisionPart[])[] {
     const end = revisionKey(revision, index);
-    return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records]
+    return this.records()
       .filter(({ key }) => Buffer.compare(key, end) < 0)
       .map((record) => record.snapshot())
       .reverse();
@@ -190,6 +173,11 @@ export class HistoryBuffer {
     this.spare = this.frozen;
     this.spare?.clear();
     this.frozen = null;
+  }
+
+  /** The oldest first. */
+  private records(): LoggedRecord[] {
+    return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records];
   }
 
   private layers(): HistoryLayer[] {

@@ -3,19 +3,20 @@
  * It is encoded at once, because many objects that live until the next flush burden the garbage collector.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
+import { Victims } from '../apply/victims.js';
 import {
   decodeRevisions,
-  EVENT_BYTES,
   encodePart,
+  EVENT_BYTES,
   type LoggedRecord,
   RECORD_BYTES_MAX,
   RECORD_EVENTS_MAX,
-  type RevisionDone,
-  type RevisionPart,
   recordBody,
+  type RevisionDone,
   revisionKey,
+  type RevisionPart,
+  type StoredEvent,
 } from './history-records.js';
-import { type EventList, largeRecords } from './large-revision.js';
 
 const FIRST_BYTES = 4 * 1024;
 
@@ -154,5 +155,86 @@ class Scratch {
     }
     this.bytes.set(part, this.length);
     this.length = end;
+  }
+}
+
+// The records of a revision with very many events (history-records.ts). Each is encoded only when the flush
+// writes it or a watcher reads it.
+
+/** Events in order: single ones, and deletions of many keys. */
+export class EventList {
+  readonly length: number;
+
+  constructor(private readonly parts: readonly (StoredEvent | Victims)[]) {
+    this.length = parts.reduce((sum, part) => sum + (part instanceof Victims ? part.length : 1), 0);
+  }
+
+  /** The ends of the records. The limits are the same as for small revisions. */
+  ends(): number[] {
+    const ends: number[] = [];
+    let from = 0;
+    let to = 0;
+    let bytes = 0;
+    const take = ({ length }: string): void => {
+      to += 1;
+      bytes += length + EVENT_BYTES;
+      if (to < this.length && to - from < RECORD_EVENTS_MAX && bytes < RECORD_BYTES_MAX) return;
+      ends.push(to);
+      from = to;
+      bytes = 0;
+    };
+    for (const part of this.parts) {
+      if (part instanceof Victims) for (const key of part.keys) take(key);
+      else take(part.key);
+    }
+    return ends;
+  }
+
+  slice(from: number, to: number): StoredEvent[] {
+    const events: StoredEvent[] = [];
+    let first = 0;
+    for (const part of this.parts) {
+      const length = part instanceof Victims ? part.length : 1;
+      for (let i = Math.max(from, first); i < Math.min(to, first + length); i += 1)
+        events.push(part instanceof Victims ? deletionOf(part, i - first) : part);
+      first += length;
+    }
+    return events;
+  }
+}
+
+function deletionOf(victims: Victims, i: number): StoredEvent {
+  return { kind: 'delete', key: victims.keys[i] as string, before: victims.revisionAt(i) };
+}
+
+function largeRecords(revision: Revision, note: RevisionNote, events: EventList): LoggedRecord[] {
+  const ends = events.ends();
+  return ends.map((to, i) => new LargeRevisionRecord(revision, note, events, ends[i - 1] ?? 0, to));
+}
+
+class LargeRevisionRecord implements LoggedRecord {
+  readonly key: Buffer;
+
+  constructor(
+    readonly through: Revision,
+    private readonly note: RevisionNote,
+    private readonly events: EventList,
+    private readonly from: number,
+    private readonly to: number,
+  ) {
+    this.key = revisionKey(through, from);
+  }
+
+  body(): Buffer {
+    return recordBody(1, encodePart(this.part()));
+  }
+
+  snapshot(): () => readonly RevisionPart[] {
+    return () => [this.part()];
+  }
+
+  private part(): RevisionPart {
+    const { through: revision, note, events, from: index, to } = this;
+    return { revision, note, index, more: to < events.length, events: events.slice(index, to) };
   }
 }

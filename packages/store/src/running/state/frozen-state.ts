@@ -29,12 +29,13 @@ export function* operationsOf(
   const { generation } = head;
   const prefix = generationPrefix(generation);
   for (const [key, record] of layer.changed()) {
-    writeBack.written(key, record);
+    writeBack.cache.set(key, record);
     yield { key: kvKey(prefix, key), value: record === null ? null : storedOf(record) };
     if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
   }
   for (const key of layer.swept()) {
-    writeBack.erased(key);
+    // That they are absent is not kept in the cache, because there are so many.
+    writeBack.cache.forget(key);
     yield { key: kvKey(prefix, key), value: null };
   }
   for (const table of tables) for (const op of table) yield onDisk(generation, op);

@@ -2,7 +2,7 @@
 import type { ScanRequest } from '@kvd/protocol';
 import { keyText } from '../../bytes/bytes.js';
 import type { KeyRange } from '../../database/ordered-store.js';
-import { generationPrefix, KIND_KEY, kvKey } from './state-records.js';
+import { generationPrefix, KIND_KEY, kindRange, kvKey } from './state-records.js';
 
 /** Keys k, as text, with from <= k < to. An empty `to` means no upper bound. */
 export interface TextRange {
@@ -20,7 +20,7 @@ export function isIn(key: string, { from, to }: TextRange): boolean {
 
 export function diskRange(generation: number, { from, to }: TextRange): KeyRange {
   const prefix = generationPrefix(generation);
-  const end = Buffer.concat([prefix, Buffer.of(KIND_KEY + 1)]);
+  const { lt: end } = kindRange(generation, KIND_KEY, KIND_KEY);
   return { gte: kvKey(prefix, from), lt: to === '' ? end : kvKey(prefix, to) };
 }
 

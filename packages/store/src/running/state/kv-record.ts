@@ -19,11 +19,10 @@
  * flipped bit can do that where LevelDB compressed text that key and value share. The checksums of its tables
  * show such a bit (table-check.ts).
  */
-import type { Entry, LeaseId } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
+import { type Entry, type LeaseId, leaseNumber } from '@kvd/protocol';
 import { readU53, writeU53 } from '../../bytes/bytes.js';
 import { mixA, mixB } from '../../bytes/content-hash.js';
-import { type LeaseName, longLeaseId, readLease, writeLease } from '../../bytes/lease-name.js';
 import { nameOf } from '../../bytes/sealed.js';
 import { damaged } from '../../errors.js';
 
@@ -198,4 +197,35 @@ function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {
   }
   record.writeUInt32BE(a >>> 0, HASH_A);
   record.writeUInt32BE(b >>> 0, HASH_B);
+}
+
+// A lease in keys and records: eight bytes that hold its whole id of up to 63 bits. Everything else knows the
+// lease by its number, which follows from the id (leaseNumber).
+
+export interface LeaseName {
+  readonly id: LeaseId;
+  /** Only if the id is above 2^53 - 1. */
+  readonly leaseId?: bigint;
+}
+
+/** High words from here on belong to ids above 2^53 - 1. */
+const LONG_FROM = 2 ** 21;
+
+export function leaseName(id: bigint): LeaseName {
+  return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };
+}
+
+export function writeLease(into: Buffer, { id, leaseId }: LeaseName, offset: number): void {
+  if (leaseId === undefined) writeU53(into, id, offset);
+  else into.writeBigUInt64BE(leaseId, offset);
+}
+
+export function readLease(from: Buffer, offset: number): LeaseId {
+  const long = longLeaseId(from, offset);
+  return long === undefined ? readU53(from, offset) : leaseNumber(long);
+}
+
+/** The id if it is above 2^53 - 1. */
+export function longLeaseId(from: Buffer, offset: number): bigint | undefined {
+  return from.readUInt32BE(offset) < LONG_FROM ? undefined : from.readBigUInt64BE(offset);
 }

@@ -327,7 +327,7 @@ export class KvState implements StateMachine {
       const { space } = this.model;
       const head = this.model.head(this.diskHead);
       const layer = space.writeBack.freeze();
-      this.preparation.onFreeze(space.writeBack.active);
+      this.preparation.foresight.onFreeze(space.writeBack.active);
       const history = space.history.freeze();
       const tables = this.model.tables.all.map((table) => table.takeChanges(this.flush + 1));
       this.frozen = { head, layer, history, tables };

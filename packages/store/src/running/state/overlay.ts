@@ -1,5 +1,5 @@
 /** What the layers in memory say about the keys of a range, above what is on disk. */
-import type { Victims } from '../apply/victims.js';
+import { areIn, type Victims } from '../apply/victims.js';
 import type { TextRange } from './key-range.js';
 import type { KvRecord } from './kv-record.js';
 import type { Layer } from './write-back.js';
@@ -76,11 +76,6 @@ export function overlayPage(
 function nextOf(keys: Generator<string>): string | null {
   const { value, done } = keys.next();
   return done === true ? null : value;
-}
-
-/** True if the key is among the deleted ones. */
-export function areIn(deleted: readonly Victims[], key: string): boolean {
-  return deleted.some((victims) => victims.indexOf(key) >= 0);
 }
 
 /** The most keys of the range that the overlay can hide on the disk. */

@@ -274,7 +274,8 @@ export function presentRange(generation: number): KeyRange {
 
 /** All records of the kinds from `first` through `last`. */
 export function kindRange(generation: number, first: number, last: number): KeyRange {
-  return { gte: stateKey(generation, Buffer.of(first)), lt: stateKey(generation, Buffer.of(last + 1)) };
+  const begin = (kind: number): Buffer => Buffer.concat([generationPrefix(generation), Buffer.of(kind)]);
+  return { gte: begin(first), lt: begin(last + 1) };
 }
 
 /**

@@ -2,8 +2,8 @@
  * What was applied and is not on disk yet, and a bounded cache of records that are (ARCHITECTURE, "The
  * state"). A read looks at the active layer, the frozen layer, the cache, and then at the disk.
  */
-import type { Victims } from '../apply/victims.js';
-import { KeyOrder } from './key-order.js';
+import { compareText, placeIn } from '../../bytes/bytes.js';
+import { areIn, type Victims } from '../apply/victims.js';
 import { isIn, type TextRange } from './key-range.js';
 import { type KvRecord, storedOf } from './kv-record.js';
 import { RecordCache } from './record-cache.js';
@@ -27,7 +27,7 @@ export class Layer {
   get(key: string): KvRecord | null | undefined {
     const record = this.records.get(key);
     if (record !== undefined || this.deleted.length === 0) return record;
-    return this.deleted.some((victims) => victims.indexOf(key) >= 0) ? null : undefined;
+    return areIn(this.deleted, key) ? null : undefined;
   }
 
   set(key: string, record: KvRecord | null): void {
@@ -78,7 +78,8 @@ export class WriteBack {
   frozen: Layer | null = null;
   /** Size of all records set since the last freeze, also of those superseded since. */
   activeBytes = 0;
-  private readonly cache: RecordCache;
+  /** Records that are on disk, and those that a flush is writing. Until that ends, the frozen layer counts. */
+  readonly cache: RecordCache;
 
   constructor(cacheBytes: number) {
     this.cache = new RecordCache(cacheBytes);
@@ -105,11 +106,6 @@ export class WriteBack {
     return cached ? storedOf(cached) : cached;
   }
 
-  /** The record in the cache, if it is there. */
-  cached(key: string): KvRecord | null | undefined {
-    return this.cache.get(key);
-  }
-
   private dirty(key: string): KvRecord | null | undefined {
     const record = this.active.get(key);
     return record === undefined ? this.frozen?.get(key) : record;
@@ -118,27 +114,6 @@ export class WriteBack {
   set(key: string, record: KvRecord | null): void {
     this.active.set(key, record);
     if (record !== null) this.activeBytes += record.length;
-  }
-
-  delete(victims: Victims): void {
-    this.active.delete(victims);
-  }
-
-  /** Adds a record that was read from disk to the cache. */
-  remember(key: string, record: KvRecord | null): void {
-    this.cache.set(key, record);
-  }
-
-  /** Puts a record that a flush writes into the cache. Until it is on disk, the frozen layer counts. */
-  written(key: string, record: KvRecord | null): void {
-    this.cache.set(key, record);
-  }
-
-  /**
-   * Removes a key of a large deletion from the cache. An absent key is not kept there, because there are so many.
-   */
-  erased(key: string): void {
-    this.cache.forget(key);
   }
 
   freeze(): Layer {
@@ -157,4 +132,72 @@ export class WriteBack {
   layers(): Layer[] {
     return this.frozen === null ? [this.active] : [this.active, this.frozen];
   }
+}
+
+// The keys of a layer in order, for scans. It holds sorted lists, each at least twice as long as the next
+// one, so a key is merged only a few times, however many come between two scans. It may still have keys that
+// the layer no longer has.
+
+class KeyOrder {
+  private readonly lists: string[][] = [];
+  private added: string[];
+
+  constructor(keys: Iterable<string>) {
+    this.added = [...keys];
+  }
+
+  add(key: string): void {
+    this.added.push(key);
+  }
+
+  /**
+   * Yields the keys k with from <= k < to. An empty `to` means no upper bound. No key may be added meanwhile.
+   * @param reverse the last one first
+   */
+  *keysIn(from: string, to: string, reverse: boolean): Generator<string> {
+    this.sortAdded();
+    const step = reverse ? -1 : 1;
+    const places = this.lists.map((list) => {
+      const first = placeIn(list, from);
+      // A range may end before it begins.
+      const end = to === '' ? list.length : Math.max(first, placeIn(list, to));
+      return reverse ? { list, at: end - 1, end: first - 1 } : { list, at: first, end };
+    });
+    for (;;) {
+      let next: string | undefined;
+      for (const { list, at, end } of places) {
+        const key = at === end ? undefined : list[at];
+        if (key !== undefined && (next === undefined || compareText(key, next) * step < 0)) next = key;
+      }
+      if (next === undefined) return;
+      for (const place of places)
+        if (place.at !== place.end && place.list[place.at] === next) place.at += step;
+      yield next;
+    }
+  }
+
+  private sortAdded(): void {
+    if (this.added.length === 0) return;
+    // A key that was deleted together with others and put again was added twice.
+    let list = this.added.sort(compareText).filter((key, i, sorted) => key !== sorted[i - 1]);
+    this.added = [];
+    for (let last = this.lists.at(-1); last !== undefined && last.length < 2 * list.length; ) {
+      list = merged(last, list);
+      this.lists.pop();
+      last = this.lists.at(-1);
+    }
+    this.lists.push(list);
+  }
+}
+
+function merged(a: readonly string[], b: readonly string[]): string[] {
+  const keys: string[] = [];
+  for (let i = 0, j = 0; i < a.length || j < b.length; ) {
+    const [x, y] = [a[i], b[j]];
+    const key = y === undefined || (x !== undefined && x <= y) ? (x as string) : y;
+    if (x === key) i += 1;
+    if (y === key) j += 1;
+    keys.push(key);
+  }
+  return keys;
 }
