@@ -9,7 +9,7 @@ import type { Fields } from './basics.js';
 import type { Clock, Timer } from './clock.js';
 import type { ChaosSettings } from './options/options.js';
 
-export interface ChaosPorts {
+interface ChaosPorts {
   readonly replica: Pick<ReplicaApi, 'killRole' | 'restoreRole' | 'campaign'>;
   readonly random: Random;
   readonly clock: Clock;

@@ -6,7 +6,16 @@
 import { Socket } from 'node:net';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { ADMIN, ANY_TOKEN, BACKUP, nextTime, OWN_TOKEN, type Refusal, type TokenId, type Welcome } from '@kvd/protocol';
+import {
+  ADMIN,
+  ANY_TOKEN,
+  BACKUP,
+  nextTime,
+  OWN_TOKEN,
+  type Refusal,
+  type TokenId,
+  type Welcome,
+} from '@kvd/protocol';
 import { Replica, type ReplicaStatus, type Trace, type TransportHandler } from '@kvd/replica';
 import { checkTablesInChild, isUnreadable, KvState, type OnWait } from '@kvd/store';
 import { ClientListener, DEFAULT_PEER_LIMITS, LogLimiter, PeerMesh } from '@kvd/transport';
@@ -56,7 +65,7 @@ import { SocketBytes } from './metrics/socket-bytes.js';
 import { Connections } from './network/connections.js';
 import { exposureOf, whyOnlyLocal, whyOpenToAll } from './network/exposure.js';
 import { isLoopback } from './network/loopback.js';
-import { Rival } from './network/rival.js';
+import { Rival } from './network/joining.js';
 import { welcomeOf } from './network/welcome.js';
 import { type HostPort, NO_ADDRESS, parseAddress, type PeerAddress } from './options/addresses.js';
 import type { EtcdOptions, KvdOptions } from './options/options.js';

@@ -7,8 +7,7 @@ import { type Daemon, startDaemon } from './daemon.js';
 import { EXIT, type ExitCode, StartError } from './exit-codes.js';
 import { createLog, type DaemonLog } from './log/log.js';
 import { type KvdOptions, parseCommandLine } from './options/options.js';
-import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from './program.js';
-import { startOnceFree } from './start-once-free.js';
+import { buildVersion, exitOnFault, growHeapFreely, startOnceFree, STOP_DEADLINE_MS } from './program.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
 /** Prints one line on stderr and ends the process. */

@@ -1,8 +1,12 @@
 /** What every process with a replica needs, whoever started it. */
 import { readFileSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
-import { EXIT } from './exit-codes.js';
+import { DirectoryError } from '@kvd/store';
+import { type Daemon, type DaemonPorts, startDaemon } from './daemon.js';
+import { EXIT, type StartError } from './exit-codes.js';
 import type { DaemonLog } from './log/log.js';
+import type { KvdOptions } from './options/options.js';
 
 /** A stop that takes longer is cut off. The log is synced, so no acknowledged write is lost. */
 export const STOP_DEADLINE_MS = 4_800;
@@ -34,4 +38,27 @@ export function exitOnFault(log: DaemonLog): void {
   };
   process.on('uncaughtException', onFault);
   process.on('unhandledRejection', onFault);
+}
+
+// Starts a daemon whose directory another process may still have for a moment.
+
+/** A replica that has just ended may still have the directory, and gives it back in this time. */
+const LOCKED_MS_MAX = STOP_DEADLINE_MS + 1_200;
+/** The first and the longest pause between two tries, each of which takes some processor time. */
+const PAUSE_MS = 50;
+const PAUSE_MS_MAX = 500;
+
+/** @throws StartError, also when the directory stays locked */
+export async function startOnceFree(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
+  const deadlineMs = performance.now() + LOCKED_MS_MAX;
+  for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
+    try {
+      return await startDaemon(options, ports);
+    } catch (error) {
+      const { cause } = error as StartError;
+      const isLocked = cause instanceof DirectoryError && cause.kind === 'locked';
+      if (!isLocked || performance.now() > deadlineMs) throw error;
+      await sleep(pauseMs);
+    }
+  }
 }

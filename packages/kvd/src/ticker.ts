@@ -5,7 +5,7 @@
 import type { ReplicaApi } from '@kvd/replica';
 
 /** Is called at every firing with the time that was meant to pass since the last one. */
-export interface TickMeter {
+interface TickMeter {
   look(dueMs: number): void;
 }
 

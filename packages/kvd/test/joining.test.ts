@@ -4,11 +4,10 @@ import { join } from 'node:path';
 import { Writable } from 'node:stream';
 import type { Trace } from '@kvd/replica';
 import { pino } from 'pino';
-import { type Test, test } from 'tap';
+import { test, type Test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
 import { type Daemon, type DaemonPorts, startDaemon } from '../src/daemon.js';
-import { findCluster } from '../src/network/joining.js';
-import { Rival } from '../src/network/rival.js';
+import { findCluster, Rival } from '../src/network/joining.js';
 import { FakeReplica } from './fake-replica.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 

@@ -1,4 +1,4 @@
-/** StoreError: the disk fails. DirectoryError: a data directory must not be used. */
+/** StoreError: the disk fails. DirectoryError: a data directory must not be used. And those of backups and archives. */
 import { KvdError } from '@kvd/protocol';
 
 /**
@@ -36,7 +36,7 @@ export type DirectoryErrorKind =
   | 'io';
 
 /** An error whose kind tells callers what to do about it. */
-export class ErrorOfKind<Kind extends string> extends Error {
+class ErrorOfKind<Kind extends string> extends Error {
   constructor(
     readonly kind: Kind,
     message: string,
@@ -85,4 +85,36 @@ function codeOf(error: unknown): string {
   if (!(error instanceof Error)) return '';
   if (error.cause instanceof Error) return codeOf(error.cause);
   return 'code' in error && typeof error.code === 'string' ? error.code : '';
+}
+
+/**
+ * `damaged`: not what was written, or cut short. `no-backup`: not a backup. `newer-format`: a later version
+ * of kvd wrote it. `not-empty`: the target directory is not empty. `bad-request`: such a cluster is not
+ * possible.
+ */
+type BackupErrorKind = 'damaged' | 'no-backup' | 'newer-format' | 'not-empty' | 'bad-request';
+
+/** A backup that cannot be trusted, or a restore that cannot be done. */
+export class BackupError extends ErrorOfKind<BackupErrorKind> {
+  override name = 'BackupError';
+}
+
+/**
+ * `damaged`: a file is not what was written. `no-archive`: the folder is not an archive. `newer-format`: a later version
+ * of kvd wrote it. `locked`: another process writes to it. `other-cluster`: it is of another cluster. `out-of-range`:
+ * the archive does not have this moment. `ambiguous`: it has several that may be meant. `differs`: the log makes another
+ * state here than it made on the replicas.
+ */
+type ArchiveErrorKind =
+  | 'damaged'
+  | 'no-archive'
+  | 'newer-format'
+  | 'locked'
+  | 'other-cluster'
+  | 'out-of-range'
+  | 'ambiguous'
+  | 'differs';
+
+export class ArchiveError extends ErrorOfKind<ArchiveErrorKind> {
+  override name = 'ArchiveError';
 }

@@ -2,7 +2,14 @@
 export * from './rescue/index.js';
 export { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from './database/memory-store.js';
 export * from './running/index.js';
-export { DirectoryError, type DirectoryErrorKind, StoreError, type StoreErrorKind } from './errors.js';
+export {
+  ArchiveError,
+  BackupError,
+  DirectoryError,
+  type DirectoryErrorKind,
+  StoreError,
+  type StoreErrorKind,
+} from './errors.js';
 export { isUnreadable } from './readable.js';
 
 export { asPromise } from './as-promise.js';

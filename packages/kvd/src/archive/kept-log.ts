@@ -54,7 +54,7 @@ export function originOf({ status, version }: OwnLog, firstSlot: Slot): Buffer {
   return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
 }
 
-export interface KeptLogPorts extends OwnLog {
+interface KeptLogPorts extends OwnLog {
   /** A witness is at slot 0 for ever, and keeps nothing. */
   readonly state: Pick<KvState, 'durable'>;
   readonly readers: Pick<LogReaders, 'firstFrom'>;

@@ -107,19 +107,13 @@ export function readBody(
       hasAsked = true;
       request.pause();
       const left = await largeBodies.enter(tokenOf(request), declared || bytesMax);
-      if (isOver) {
-        left();
-        return;
-      }
+      if (isOver) return left();
       leave = left;
       request.resume();
     };
     const onData = (chunk: Buffer): void => {
       const wanted = length + chunk.length;
-      if (wanted > bytesMax) {
-        tooLarge();
-        return;
-      }
+      if (wanted > bytesMax) return tooLarge();
       // Many small chunks would take more memory than their bytes, so they are copied.
       if (wanted > body.length) {
         const grown = Buffer.allocUnsafe(declared || Math.min(bytesMax, 2 * wanted));
@@ -132,15 +126,9 @@ export function readBody(
     };
     const onEnd = (): void =>
       settle(() => resolve(length === body.length ? body : Buffer.from(body.subarray(0, length))));
-    if (declared > bytesMax) {
-      tooLarge();
-      return;
-    }
+    if (declared > bytesMax) return tooLarge();
     // The client may have gone while the request waited for its turn.
-    if (request.destroyed) {
-      onGone();
-      return;
-    }
+    if (request.destroyed) return onGone();
     if (expectsContinue) response.writeContinue();
     request.on('data', onData).on('end', onEnd).on('close', onGone).on('error', onGone);
   });

@@ -68,7 +68,7 @@ const FAULTS = v.partial(
 /** These requests may end this replica, so the answer goes first. */
 const ENDS_REPLICA: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
 
-export interface LocalParts {
+interface LocalParts {
   readonly replicaId: number;
   readonly cluster: LocalCluster;
   readonly mesh: Pick<PeerMesh, 'isCutOff'>;

@@ -33,7 +33,7 @@ const POLL_MS = 50;
 const ASK_MS = 1_000;
 const ASK_TIMEOUT_MS = 5_000;
 
-export interface LogPorts extends OwnLog {
+interface LogPorts extends OwnLog {
   /** Null when this replica keeps no state. */
   readonly state: Pick<KvState, 'durable'> | null;
 

@@ -25,7 +25,7 @@ import {
 import { type Call, mustBe } from './call.js';
 import { sendJsonLines } from './json-lines.js';
 import { readMutation, type Success } from './mutations.js';
-import { revisionAt } from './query-times.js';
+import { revisionAt } from './history-routes.js';
 import { bad, idempotencyKeyOf, type KeyRange } from './query.js';
 import { type Answer, errorAnswer, jsonAnswer, OK } from './respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';

@@ -161,10 +161,10 @@ export interface Hit {
 }
 
 /** Where the first hit in these bytes is, from `start` on. Null: there is none. */
-export type Find = (bytes: Uint8Array, start?: number) => Hit | null;
+type Find = (bytes: Uint8Array, start?: number) => Hit | null;
 
 /** Without `ignoreCase` any bytes are found. @throws KvdError KVD_BAD_REQUEST: bytes that are no text have no case */
-export function finderOf(wanted: Uint8Array, ignoreCase: boolean): Find {
+function finderOf(wanted: Uint8Array, ignoreCase: boolean): Find {
   if (!ignoreCase) {
     return (bytes, from = 0) => {
       const start = asBuffer(bytes).indexOf(wanted, from);
@@ -195,7 +195,7 @@ const BEFORE_BYTES = 40;
 const EXCERPT_BYTES = 200;
 
 /** Cuts out what is around the hit, without cutting a character of UTF-8 in two. */
-export function excerptOf(bytes: Uint8Array, { start, end }: Hit): Uint8Array {
+function excerptOf(bytes: Uint8Array, { start, end }: Hit): Uint8Array {
   let from = Math.max(0, start - BEFORE_BYTES);
   while (from < start && isInCharacter(bytes[from])) from += 1;
   let to = Math.min(bytes.length, Math.max(end, from + EXCERPT_BYTES));

@@ -18,7 +18,7 @@ const LAST_MAX = 500;
 const COMMANDS_SHOWN = 16;
 const KNOWN = ['last', 'slot', 'revision', 'key', 'operation'];
 
-export interface SlotSources {
+interface SlotSources {
   readonly status: () => ReplicaStatus;
   readonly times: SlotTimes;
   readonly inquiry: SlotInquiry;

@@ -3,7 +3,7 @@ import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../clock.js';
 
 /** What messages of both kinds are called. */
-export interface Topics {
+interface Topics {
   readonly asked: string;
   readonly told: string;
 }

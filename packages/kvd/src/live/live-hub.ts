@@ -14,7 +14,7 @@ export interface LiveSink {
   end(code: string, message: string): void;
 }
 
-export interface LiveMeans {
+interface LiveMeans {
   readonly replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
   readonly recorder: WorkRecorder;
   readonly clock: Clock;

@@ -6,7 +6,7 @@ import { turnOfLongAnswers } from '../http/turns.js';
 import type { Told } from './slot-inquiry.js';
 import { STAGES } from './slot-times.js';
 
-export interface AskedSlot {
+interface AskedSlot {
   readonly slot: number;
   /** `counter.replica`. Null: it is not known. */
   readonly ballot: string | null;

@@ -5,7 +5,7 @@ import { Hour, type HourJson, type HourSources } from '../metrics/hour.js';
 import { Inquiry } from './inquiry.js';
 import type { Leadership } from './work-recorder.js';
 
-export interface PastHourSources extends HourSources {
+interface PastHourSources extends HourSources {
   readonly replica: Pick<ReplicaApi, 'status' | 'tellOwner' | 'slowMs'>;
   readonly clock: Clock;
   readonly leadership: () => Leadership;

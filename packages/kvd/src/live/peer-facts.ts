@@ -6,7 +6,7 @@
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
 import type { Clock, Timer } from '../clock.js';
 
-export interface PeerFactsPorts {
+interface PeerFactsPorts {
   /** The replicas that are connected now. */
   readonly peers: () => readonly number[];
   readonly tellOwner: (to: number, topic: string, body: Uint8Array) => boolean;

@@ -2,10 +2,10 @@
  * Asks all replicas at which times a slot reached each stage. A replica keeps the times of its latest slots only.
  * One that does not answer soon counts as silent.
  */
-import type { ReplicaApi, SlotStage } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../clock.js';
 import { Inquiry } from './inquiry.js';
-import { type SlotTimes, STAGES, type StageTimes } from './slot-times.js';
+import { type SlotTimes, STAGES, stageTimes, type StageTimes } from './slot-times.js';
 
 /** What one replica knows about the slots in question, in their order. */
 export interface Told {
@@ -84,7 +84,5 @@ function packed(times: StageTimes | null): (number | null)[] | null {
 }
 
 function unpacked(packed: readonly (number | null)[] | null): StageTimes | null {
-  if (packed === null) return null;
-  const entries = STAGES.map((stage, index): [SlotStage, number | null] => [stage, packed[index] ?? null]);
-  return Object.fromEntries(entries) as StageTimes;
+  return packed && stageTimes((_, index) => packed[index] ?? null);
 }

@@ -44,15 +44,7 @@ export class SlotTimes {
   timesOf(slot: number): StageTimes | null {
     const row = this.#find(slot);
     if (row === null) return null;
-    const at = (stage: SlotStage): number | null => this.#rows[row + PLACES[stage]] || null;
-    return {
-      arrived: at('arrived'),
-      proposed: at('proposed'),
-      accepted: at('accepted'),
-      durable: at('durable'),
-      chosen: at('chosen'),
-      applied: at('applied'),
-    };
+    return stageTimes((stage) => this.#rows[row + PLACES[stage]] || null);
   }
 
   decided(slot: number, votes: readonly number[]): void {
@@ -118,4 +110,8 @@ export class SlotTimes {
     }
     return row;
   }
+}
+
+export function stageTimes(timeOf: (stage: SlotStage, index: number) => number | null): StageTimes {
+  return Object.fromEntries(STAGES.map((stage, index) => [stage, timeOf(stage, index)])) as StageTimes;
 }

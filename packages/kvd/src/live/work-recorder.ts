@@ -9,7 +9,7 @@ import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/replica
 import { SlotTimes } from './slot-times.js';
 
 /** The most requests and steps that are told between two calls of take(). */
-export interface RecorderLimits {
+interface RecorderLimits {
   readonly requests: number;
   readonly slots: number;
   /** Bounds the steps of elections, and of the few requests and slots that have many steps. */
@@ -22,7 +22,7 @@ const ELECTION_STEPS_KEPT = 32;
 
 const LIMITS: RecorderLimits = { requests: 20, slots: 32, steps: 1_000 };
 
-export interface Taken {
+interface Taken {
   readonly steps: readonly JsonFields[];
   /** Requests, and steps of slots, that were left out. */
   readonly lost: number;

@@ -7,7 +7,8 @@
  * one of theirs.
  */
 import type { Socket } from 'node:net';
-import { hasRoomFor, Holdings, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import { NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import { Shares } from '../basics.js';
 
 /** How much of a port one token may keep. On top are the reserve of hasRoomFor() and places for new connections. */
 const KEPT_SHARE = 0.85;
@@ -20,10 +21,11 @@ const FAREWELL_MS = 5_000;
 
 class Port {
   open = 0;
-  kept = 0;
-  readonly keptOf = new Holdings();
+
   /** The connections beyond the share of their token. */
   readonly surplus = new Set<Connection>();
+
+  constructor(readonly kept: Shares) {}
 }
 
 interface Connection {
@@ -34,7 +36,8 @@ interface Connection {
   readonly sinceMs: number;
   /** Null: the other end is a stranger. */
   owner: TokenId | null;
-  isKept: boolean;
+  /** Ends its count among the kept ones. Null: it is not kept. */
+  giveBack: (() => void) | null;
   isOpen: boolean;
 }
 
@@ -88,7 +91,7 @@ export class Connections {
     if (this.#byEnds.has(ends)) return;
     const port = this.#portOf(socket.localPort ?? 0);
     const sinceMs = performance.now();
-    const connection = { socket, ends, port, sinceMs, owner: null, isKept: false, isOpen: true };
+    const connection = { socket, ends, port, sinceMs, owner: null, giveBack: null, isOpen: true };
     this.#byEnds.set(ends, connection);
     this.#strangers.add(connection);
     port.open += 1;
@@ -104,19 +107,13 @@ export class Connections {
   know(socket: Socket, token: TokenId): void {
     const connection = this.#bySocket.get(socket) ?? this.#byEnds.get(endsOf(socket));
     if (connection === undefined || !connection.isOpen) return;
-    if (connection.isKept && connection.owner === token) return;
+    if (connection.giveBack !== null && connection.owner === token) return;
     this.#bySocket.set(socket, connection);
     this.#release(connection);
     connection.owner = token;
     const { port } = connection;
-    const share = Math.floor(this.#max * KEPT_SHARE);
-    if (token === OWN_TOKEN || hasRoomFor(port.keptOf.of(token), port.kept, share)) {
-      connection.isKept = true;
-      port.kept += 1;
-      port.keptOf.add(token, 1);
-    } else {
-      port.surplus.add(connection);
-    }
+    if (token === OWN_TOKEN || port.kept.hasRoom(token)) connection.giveBack = port.kept.take(token);
+    else port.surplus.add(connection);
   }
 
   /** The state here may not know a new token yet. So only those end that were valid before. */
@@ -135,7 +132,7 @@ export class Connections {
   }
 
   #portOf(number: number): Port {
-    const port = this.#ports.get(number) ?? new Port();
+    const port = this.#ports.get(number) ?? new Port(new Shares(Math.floor(this.#max * KEPT_SHARE)));
     this.#ports.set(number, port);
     return port;
   }
@@ -174,13 +171,10 @@ export class Connections {
 
   /** It counts for nobody any more. */
   #release(connection: Connection): void {
-    const { port, owner, isKept } = connection;
     this.#strangers.delete(connection);
-    port.surplus.delete(connection);
-    if (!isKept || owner === null) return;
-    connection.isKept = false;
-    port.kept -= 1;
-    port.keptOf.add(owner, -1);
+    connection.port.surplus.delete(connection);
+    connection.giveBack?.();
+    connection.giveBack = null;
   }
 }
 

@@ -57,7 +57,7 @@ export interface OptionSpec<T = unknown> {
   readonly otherwise?: string | undefined;
 }
 
-export const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
+const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 export const PAXOS_ROLES: readonly PaxosRole[] = ['acceptor', 'learner', 'proposer'];
 
 function integer(
@@ -160,7 +160,7 @@ function either<const Word extends string>(
 }
 
 /** @throws Error for an unknown role, or one that is given twice */
-export function parseRoles(text: string): readonly PaxosRole[] {
+function parseRoles(text: string): readonly PaxosRole[] {
   const roles = text.split(',').map((part) => {
     const role = PAXOS_ROLES.find((known) => known === part.trim());
     if (role === undefined) throw new Error(`there is no role "${part.trim()}"`);
@@ -327,7 +327,7 @@ export function isList(name: string): boolean {
 }
 
 /** The default as a user would write it, or empty. */
-export function defaultText(name: OptionName): string {
+function defaultText(name: OptionName): string {
   const { fallback }: OptionSpec = OPTION_TABLE[name];
   return fallback === undefined ? '' : JSON.stringify(fallback).replaceAll(/["[\]]/g, '');
 }

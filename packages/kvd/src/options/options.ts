@@ -102,7 +102,7 @@ export interface KvdOptions {
 
 /** Options that count only when a cluster is founded. */
 const FOUNDING_OPTIONS = ['alpha', 'accept-quorum'] as const;
-export type FoundingOption = (typeof FOUNDING_OPTIONS)[number];
+type FoundingOption = (typeof FOUNDING_OPTIONS)[number];
 
 export type ParsedCommandLine =
   | { readonly type: 'run'; readonly options: KvdOptions }

@@ -19,7 +19,7 @@ import {
 } from '@kvd/protocol';
 import { Shares, within } from '../basics.js';
 
-export interface DoorMeans {
+interface DoorMeans {
   readonly isWitness: boolean;
   /** Without TLS, a cluster counts as open until the members are known. */
   readonly hasTls: boolean;

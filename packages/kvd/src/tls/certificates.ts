@@ -76,7 +76,7 @@ export interface TlsSettings {
 }
 
 /** What /v1/status says. Times are in ISO 8601. */
-export interface TlsReport {
+interface TlsReport {
   readonly mode: TlsSettings['mode'];
   readonly clients: TlsSettings['clients'];
   readonly certExpires: string;

@@ -16,7 +16,7 @@ export const ONLY_TLS = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
 const TOLD_MAX = 1_000;
 
-export interface TlsPortOptions {
+interface TlsPortOptions {
   readonly certificates: Certificates;
   /** What clients may speak. Default: HTTP/1.1. */
   readonly protocols?: readonly string[];

@@ -22,7 +22,7 @@ const SLAB_BYTES = 256 * 1024;
 let slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
 let slabUsed = 0;
 
-export interface Sealed {
+interface Sealed {
   readonly marker: number;
   readonly body: Buffer;
   readonly crc: number;

@@ -1,11 +1,8 @@
 /** The door to backups, archives and recovery: all that other packages may use of them. */
-export { ArchiveError, type ArchiveErrorKind } from './archive/archive-error.js';
 export {
   type ArchiveReport,
   bringBack,
-  type BroughtBack,
   checkArchive,
-  type Damage,
   keepUpArchive,
   readArchive,
   readBase,
@@ -24,24 +21,18 @@ export {
   LOG_MAGIC,
   LogDecoder,
   type LogItem,
-  type LogOrigin,
   type ReadItem,
 } from './archive/log-format.js';
 export { blocksOf, PartBuilder } from './archive/parts.js';
 export type { Base, Stretch } from './archive/timeline.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
 export {
-  type BackupBytes,
   type BackupProgress,
   checkBackup,
   entriesOfBackup,
   restoreBackup,
-  type Restored,
-  type RestoreRequest,
 } from './backup/backup-source.js';
-export { BackupError, type BackupErrorKind } from './backup/backup-errors.js';
-export type { BackupHeader } from './backup/backup-format.js';
-export { type BackupOrigin, BackupWriter } from './backup/backup-writer.js';
+export { BackupWriter } from './backup/backup-writer.js';
 export type { DescribedCommand, DescribedValue } from './recover/described.js';
 export type { Verdict } from './recover/judge.js';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';

@@ -96,7 +96,7 @@ export {
   userKey,
 } from './state/state-records.js';
 export { completed } from './state/values-apart.js';
-export { type WitnessLog, WitnessState } from './state/witness-state.js';
+export { WitnessState } from './state/witness-state.js';
 export type { Stamp } from './time/reckoning.js';
 export { searchByTime, timeText, uncertainText } from './time/time-search.js';
 export { type OnWait, type Patience, readInProcess } from './verify/reader-process.js';

@@ -7,21 +7,29 @@ import type { ClusterId, Slot } from '@kvd/paxos';
 import { reasonOf, type Revision } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
+import { ArchiveError, BackupError } from '../../errors.js';
 import { type Stamp, uncertainText } from '../../running/index.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
-import { BackupError } from '../backup/backup-errors.js';
 import { type BackupProgress, checkBackup, termsOf } from '../backup/backup-source.js';
 import { seedDirectories, type SeededCluster, type SeedMember } from '../seed/seed-directories.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../seed/seed-state.js';
-import { ArchiveError } from './archive-error.js';
 import { ArchiveFolder, type BaseName, isMissing, type PartName } from './folder.js';
 import { slotsAt } from './log-times.js';
 import { endOfPart, readPart } from './parts.js';
 import { replayArchive, type Replayed } from './replay.js';
-import { type Base, type Moment, type Part, type Stretch, stretchesOf, type Way, wayTo } from './timeline.js';
+import {
+  type Base,
+  highest,
+  type Moment,
+  type Part,
+  type Stretch,
+  stretchesOf,
+  type Way,
+  wayTo,
+} from './timeline.js';
 import { joinParts, partsToJoin, surplusOf } from './upkeep.js';
 
-export interface Damage {
+interface Damage {
   readonly name: string;
   readonly reason: string;
 }
@@ -90,8 +98,7 @@ export async function keepUpArchive(
   nowMs = Date.now(),
 ): Promise<Slot> {
   const { bases, parts, stretches } = await readArchive(folder);
-  const times = [...bases.map(({ wallMs }) => wallMs), ...parts.map(({ latestMs }) => latestMs)];
-  const newestMs = times.reduce((latest, ms) => Math.max(latest, ms), 0);
+  const newestMs = Math.max(highest(bases, 'wallMs'), highest(parts, 'latestMs'));
   const surplus = surplusOf(bases, parts, Math.min(nowMs, newestMs) - keepMs);
   if (surplus.length > 0) await folder.remove(surplus);
   for (const stretch of stretches) {
@@ -160,7 +167,7 @@ interface ReplayOptions {
 }
 
 /** With neither field: the newest moment. */
-export interface WantedMoment {
+interface WantedMoment {
   /** Right after this revision. */
   readonly revision?: Revision | undefined;
   /** With everything that was done until this time. */
@@ -168,7 +175,7 @@ export interface WantedMoment {
 }
 
 /** A state that was brought back. */
-export interface BroughtBack extends Omit<Replayed, 'changed'> {
+interface BroughtBack extends Omit<Replayed, 'changed'> {
   readonly clusterId: ClusterId;
   /** Where the archive ends. The old cluster has used all slots and revisions up to here. */
   readonly newest: { readonly slot: Slot; readonly revision: Revision };
@@ -220,8 +227,8 @@ async function bringBackTo(
       drop();
     };
     const newest = {
-      slot: stretches.reduce((most, { lastSlot }) => Math.max(most, lastSlot), 0),
-      revision: stretches.reduce((most, { revision }) => Math.max(most, revision), 0),
+      slot: highest(stretches, 'lastSlot'),
+      revision: highest(stretches, 'revision'),
     };
     const changedMs = changed === undefined ? null : timeOf(changed);
     return { ...replayed, clusterId, newest, changedMs, close };

@@ -24,9 +24,8 @@ import {
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
 import { asPromise } from '../../as-promise.js';
-import { asStoreError } from '../../errors.js';
+import { ArchiveError, asStoreError } from '../../errors.js';
 import { LevelStore } from '../../leveldb/index.js';
-import { ArchiveError } from './archive-error.js';
 
 const FORMAT = 1;
 const IDENTITY = 'archive.json';

@@ -36,7 +36,7 @@ import {
 } from '../../bytes/blocks.js';
 import { readU53, U53_BYTES } from '../../bytes/bytes.js';
 import type { Stamp } from '../../running/index.js';
-import { ArchiveError } from './archive-error.js';
+import { ArchiveError } from '../../errors.js';
 
 export const LOG_MAGIC = Buffer.from('kvd log\n');
 export const LOG_FILE: BlockFile = {
@@ -54,7 +54,7 @@ const END_BODY_BYTES = END_NUMBERS * U53_BYTES + SHA256_BYTES;
 export const END_BYTES = BLOCK_HEADER_BYTES + END_BODY_BYTES;
 
 /** The replica that sends the log. */
-export interface LogOrigin {
+interface LogOrigin {
   readonly clusterId: ClusterId;
   readonly replicaId: ReplicaId;
   /** The version of kvd whose code made the replica's state. */

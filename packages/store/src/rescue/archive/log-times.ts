@@ -1,19 +1,19 @@
 /** Finds the slot that was the last one at some time. */
 import type { Slot } from '@kvd/paxos';
-import { type Stamp, searchByTime, timeText } from '../../running/index.js';
-import { ArchiveError } from './archive-error.js';
+import { searchByTime, type Stamp, timeText } from '../../running/index.js';
+import { ArchiveError } from '../../errors.js';
 import type { ArchiveFolder } from './folder.js';
 import { stampOf } from './log-format.js';
 import { readPart } from './parts.js';
 import { notInArchive, type Part, type Stretch } from './timeline.js';
 
 /** The times of a batch. */
-export interface SlotStamp extends Stamp {
+interface SlotStamp extends Stamp {
   readonly slot: Slot;
 }
 
 /** What was done up to some time. */
-export interface SlotsAt {
+interface SlotsAt {
   /** The last slot; several, ascending, where that cannot be decided. */
   readonly slots: readonly Slot[];
   /** It may also be before the beginning of the archive. */

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import type { Slot } from '@kvd/paxos';
 import { openBlock } from '../../bytes/blocks.js';
-import { ArchiveError } from './archive-error.js';
+import { ArchiveError } from '../../errors.js';
 import { type ArchiveFolder, partName, type PartName } from './folder.js';
 import {
   damagedLog,

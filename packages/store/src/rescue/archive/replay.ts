@@ -18,7 +18,7 @@ import { BackupDecoder } from '../backup/backup-decoder.js';
 import type { BackupHeader } from '../backup/backup-format.js';
 import { type BackupBytes, type BackupProgress, snapshotIn } from '../backup/backup-source.js';
 import { createState } from '../recover/copies.js';
-import { ArchiveError } from './archive-error.js';
+import { ArchiveError } from '../../errors.js';
 import { type ArchiveFolder, isMissing, type PartName } from './folder.js';
 import { type LogItem, stampOf, type StateMark } from './log-format.js';
 import { readPart } from './parts.js';

@@ -4,8 +4,8 @@
  */
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
+import { ArchiveError } from '../../errors.js';
 import { timeText } from '../../running/index.js';
-import { ArchiveError } from './archive-error.js';
 import type { BaseName, PartName, Progress } from './folder.js';
 
 export interface Base extends BaseName {
@@ -79,7 +79,7 @@ export function stretchesOf(
         bases: chain.bases,
         parts: chain.parts,
         lastSlot: chain.last,
-        revision: all.reduce((most, { revision }) => Math.max(most, revision), 0),
+        revision: highest(all, 'revision'),
         isOpen: chain.parts.at(-1)?.revision === 0,
         // Later bases do not count: the clock of their replica may have been ahead.
         completeMs: Math.max(
@@ -124,4 +124,12 @@ function rangesText(stretches: readonly Stretch[]): string {
       return `${times} (revision ${first?.revision ?? 0} to ${revision})`;
     })
     .join(', and ');
+}
+
+/** The highest value of a field; 0 if there is none. */
+export function highest<Name extends string>(
+  all: readonly Readonly<Record<Name, number>>[],
+  name: Name,
+): number {
+  return all.reduce((most, each) => Math.max(most, each[name]), 0);
 }

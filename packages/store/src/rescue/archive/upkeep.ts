@@ -3,11 +3,10 @@
  * after the new one is on disk. Only the holder of the lock does this.
  */
 import { createHash, type Hash } from 'node:crypto';
-import type { ArchiveFolder } from './folder.js';
-import { partName } from './folder.js';
+import { type ArchiveFolder, partName } from './folder.js';
 import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
 import { blocksOf } from './parts.js';
-import type { Base, Part, Stretch } from './timeline.js';
+import { type Base, highest, type Part, type Stretch } from './timeline.js';
 
 /** How many parts in a row are joined into one, at least. */
 const JOINED_MIN = 64;
@@ -79,7 +78,7 @@ export async function joinParts(folder: ArchiveFolder, parts: readonly Part[]): 
       for await (const { item, bytes } of blocksOf(folder, part)) if (item.type !== 'end') await write(bytes);
     const end: LogEnd = {
       lastSlot: last.last,
-      latestMs: parts.reduce((most, { latestMs }) => Math.max(most, latestMs), 0),
+      latestMs: highest(parts, 'latestMs'),
       completeMs: last.completeMs,
       revision: last.revision,
       sha256: hash.digest(),

@@ -30,7 +30,7 @@ import { type LeaderBallot, NO_LEADER } from '@kvd/replica';
 import { type BlockFile, blockOf, SHA256_BYTES } from '../../bytes/blocks.js';
 import { U53_BYTES } from '../../bytes/bytes.js';
 import { leaderFields, type StateHead, stateHeadCodec } from '../../running/index.js';
-import { BackupError } from './backup-errors.js';
+import { BackupError } from '../../errors.js';
 
 export const BACKUP_MAGIC = Buffer.from('kvd backup\n');
 export const BACKUP_FILE: BlockFile = {
@@ -52,7 +52,7 @@ const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
 const HEADER_FIELDS_MAX = 24;
 const VERSION_BYTES_MAX = 64;
 
-export type BlockKind = 'header' | 'records' | 'trailer';
+type BlockKind = 'header' | 'records' | 'trailer';
 export const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
 
 /** Where and when the backup was taken. */

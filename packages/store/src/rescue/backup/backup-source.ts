@@ -12,7 +12,7 @@ import {
 } from '../seed/seed-directories.js';
 import { SLOT_STEP } from '../seed/seed-state.js';
 import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
-import { BackupError } from './backup-errors.js';
+import { BackupError } from '../../errors.js';
 import type { BackupHeader } from './backup-format.js';
 
 export type BackupBytes = AsyncIterable<Uint8Array>;
@@ -40,7 +40,7 @@ async function* chunksOf(
   }
 }
 
-export interface RestoreRequest {
+interface RestoreRequest {
   /** Must be a new one. */
   readonly clusterId: ClusterId;
   readonly members: readonly SeedMember[];
@@ -48,7 +48,7 @@ export interface RestoreRequest {
   readonly onProgress?: BackupProgress;
 }
 
-export interface Restored {
+interface Restored {
   readonly backup: CheckedBackup;
   readonly cluster: SeededCluster;
 }
@@ -66,6 +66,7 @@ export async function restoreBackup(
   const decoder = new BackupDecoder();
   const chunks = snapshotIn(source, decoder, ({ head }) => head, onProgress);
   try {
+    // The header says what the new cluster is to be like. Its chunk is kept for the first call of `next`.
     let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
     await first;
     const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;

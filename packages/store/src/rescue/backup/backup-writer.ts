@@ -10,7 +10,7 @@ import { run, type Steps, wait } from '../../steps.js';
 import { withoutHistory } from '../seed/seed-state.js';
 import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
 
-export type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;
+type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;
 
 export class BackupWriter {
   private readonly hash = createHash('sha256');

@@ -26,7 +26,7 @@ import {
 import { PAGE_BYTES_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { Done, SnapshotReader } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
-import { damaged } from '../../errors.js';
+import { BackupError, damaged } from '../../errors.js';
 import {
   encodeIdentity,
   FileDisk,
@@ -41,7 +41,6 @@ import {
   makeDirectory,
   OrderedLogStore,
 } from '../../running/index.js';
-import { BackupError } from '../backup/backup-errors.js';
 import { seededChunk, type StateSeed } from './seed-state.js';
 
 export interface SeedMember {

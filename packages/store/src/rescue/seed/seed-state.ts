@@ -14,15 +14,14 @@
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { NO_LEADER } from '@kvd/replica';
-import { BackupError } from '../backup/backup-errors.js';
+import { BackupError, damaged } from '../../errors.js';
 import { Hash64 } from '../../bytes/content-hash.js';
-import { damaged } from '../../errors.js';
 import {
   decodeChunk,
   encodeItem,
-  type SnapshotItem,
   isPresent,
   NOT_MEASURED,
+  type SnapshotItem,
   type StateHead,
 } from '../../running/index.js';
 

@@ -47,7 +47,7 @@ export interface DecodedBatch {
 }
 
 /** A range deletion: a command of its own, or an operation of a transaction. */
-export type RangeDelete =
+type RangeDelete =
   | Extract<Command, { type: 'delete-range' }>
   | Extract<TxnOperation, { type: 'delete-range' }>;
 

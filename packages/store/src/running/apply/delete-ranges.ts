@@ -34,14 +34,14 @@ import { Victims } from './victims.js';
 
 /** The most that one range deletion may delete. A larger one is refused and deletes nothing. */
 export const DELETE_RANGE_KEYS_MAX = 100_000;
-export const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
+const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
 /**
  * The most that the range deletions of one transaction, and those of one slot, may delete together. Members below
  * MANY_RANGES_LEVEL do not know these limits, and cannot exceed them: they take 4 ranges in a transaction, and 16
  * in a slot.
  */
-export const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
-export const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
+const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
+const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
 const FEW_RANGES_PER_SLOT = 16;
 const SLOT_DELETED_KEYS_MAX = FEW_RANGES_PER_SLOT * DELETE_RANGE_KEYS_MAX;
 /** Records read in one turn: some milliseconds of work. */

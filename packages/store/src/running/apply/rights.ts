@@ -90,7 +90,7 @@ class Kept {
 }
 
 /** The circumstances of a command that changes rights. */
-export interface RightsCall {
+interface RightsCall {
   /** A number for the slot and the place in its batch. */
   readonly position: number;
   readonly wallMs: number;

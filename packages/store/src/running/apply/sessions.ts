@@ -34,9 +34,9 @@ import { damaged } from '../../errors.js';
 import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../state/state-records.js';
 import { mayTake, sortMap, type Taker } from './table.js';
 
-export const RESULTS_PER_BLOCK = 256;
+const RESULTS_PER_BLOCK = 256;
 /** Limit of the stored results of all sessions. Further commands are refused as overloaded. */
-export const RESULTS_MAX = 2_000_000;
+const RESULTS_MAX = 2_000_000;
 /**
  * The activity of a session is noted only once in this time (of the cluster's clock), so that not every
  * command changes its record. Sessions live this much longer than SESSION_TTL_MS, so none ends early.
@@ -65,12 +65,12 @@ export interface Session {
 }
 
 /** Limit of an encoded result in a block. Only results of transactions can be larger. */
-export const RESULT_BYTES_MAX = 2048;
+const RESULT_BYTES_MAX = 2048;
 /** This many results are within RESULT_BYTES_MAX if each is a number of at most 64 bits. */
 const FEW_RESULTS = 32;
 const NUMBERS: ReadonlySet<TxnOperationResult['type']> = new Set(['put', 'added', 'deleted', 'appended']);
 /** Limit of the large results of all sessions. */
-export const LARGE_RESULTS_BYTES_MAX = 64 * 1024 * 1024;
+const LARGE_RESULTS_BYTES_MAX = 64 * 1024 * 1024;
 
 const SESSION = record<Pick<Session, 'activeMs' | 'lowest' | 'principal'>>('session', {
   activeMs: uint('activity'),

@@ -30,7 +30,7 @@ import type { NewNumbers } from './journals.js';
 import type { Change, KeySpace } from './key-space.js';
 import { areIn, Victims } from './victims.js';
 
-export interface TxnDone {
+interface TxnDone {
   readonly succeeded: boolean;
   readonly changes: readonly (Change | Victims)[];
   readonly results: readonly TxnOperationResult[];

@@ -3,8 +3,7 @@
  * they lie in a few long lists and an arena, not in one object each. Hash, size and leases are summed up on
  * the way, so that the deletion itself is fast (key-space.ts).
  */
-import { ByteArena } from '../../bytes/byte-arena.js';
-import { placeIn } from '../../bytes/bytes.js';
+import { ByteArena, placeIn } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
 import { hashA, hashB, type KvRecord, leaseOf, modRevisionOf, sizeOf } from '../state/kv-record.js';
 

@@ -29,7 +29,7 @@ import {
 const PAGE_READS = 32;
 const PAGE_RECORDS = 256;
 
-export interface CompactedPage {
+interface CompactedPage {
   /** Empty if there is nothing to remove here. */
   readonly ops: StoreOp[];
   /** How far the history on the disk is compacted then. */

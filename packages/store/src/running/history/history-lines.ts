@@ -11,12 +11,16 @@ import {
   type Revision,
   type RevisionEvents,
 } from '@kvd/protocol';
+import type { HistoryBackQuery } from '@kvd/replica';
 import { keyBytes } from '../../bytes/bytes.js';
 import { damaged } from '../../errors.js';
+import type { Steps } from '../../steps.js';
 import type { StateModel } from '../apply/model.js';
 import { isIn, type TextRange, textRangeOf } from '../state/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../state/kv-record.js';
+import { type Changes, changesOf } from './changes-of-range.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
+import { readPartsBefore } from './revision-parts.js';
 
 /** The most versions that are looked up on disk for one page, all in one turn of about 20 ms. */
 const LOOKUPS_MAX = 8192;
@@ -124,4 +128,115 @@ export class HistoryLines {
 
 export function missing(revision: Revision): Error {
   return damaged(`the history of revision ${revision} is missing`);
+}
+
+// Reads what revisions did to a range of keys, the newest first.
+//
+// The last revisions are read one after the other. If too few of them changed the range, its keys are asked when
+// they changed (changes-of-range.ts), and only those revisions are read. So a key that has not changed for a
+// million revisions costs no more than another. A range with too many keys for that is read on, revision by
+// revision.
+
+/** A page of what was done before `query.before`. Compacted history is left out, without an error. */
+export class PageBack extends HistoryLines {
+  /** Events before this position are still to be read. */
+  private position: HistoryPosition;
+  /** True if nothing before the position is kept. */
+  private isAtEnd = false;
+
+  constructor(model: StateModel, query: HistoryBackQuery) {
+    super(model, { ...query, previous: true });
+    this.position = query.before.revision === 0 ? { revision: model.revision + 1, index: 0 } : query.before;
+  }
+
+  *read(nearEvents = NEAR_EVENTS): Steps<HistoryPage> {
+    // The page before came from another replica, and this one is behind it.
+    if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
+    try {
+      yield* this.readOn(nearEvents);
+      if (!this.isFull && !this.isAtEnd) {
+        const changes = yield* changesOf(this.model, this.query, this.nextRevision + 1);
+        yield* changes === null ? this.readOn(FAR_EVENTS) : this.readChanges(changes);
+      }
+    } catch (error) {
+      // History that was compacted during the read may be missing. That is no error: the pages just end there.
+      if (this.nextRevision > this.compactRevision) throw error;
+      this.isAtEnd = true;
+    }
+    // Within a revision events have the order in which they were done.
+    const revisions = this.revisions.map((line) => ({ ...line, events: line.events.toReversed() }));
+    return this.page(this.isAtEnd ? null : this.position, revisions);
+  }
+
+  /** Reads up to about this many events, one after the other. */
+  private *readOn(eventsMax: number): Steps {
+    let left = eventsMax;
+    let isEnd = false;
+    const isAll = yield* readPartsBefore(this.model, this.position, (part) => {
+      if (this.isAfter(part)) return true;
+      isEnd = part.revision <= this.compactRevision;
+      left -= part.events.length;
+      return !isEnd && this.take(part) && left > 0;
+    });
+    if (!isEnd && !isAll) return;
+    if (this.nextRevision > this.compactRevision && !this.model.mayLack(this.nextRevision))
+      throw missing(this.nextRevision);
+    this.isAtEnd = true;
+  }
+
+  /** Reads only these revisions. */
+  private *readChanges({ revisions, since }: Changes): Steps {
+    const oldest = Math.max(since, this.compactRevision + 1);
+    for (const revision of revisions.filter((each) => each >= oldest)) {
+      if (revision < this.position.revision) this.position = { revision: revision + 1, index: 0 };
+      yield* readPartsBefore(
+        this.model,
+        this.position,
+        (part) => this.isAfter(part) || (part.revision >= revision && this.take(part) && part.index > 0),
+      );
+      if (this.isFull) return;
+    }
+    this.isAtEnd = since <= this.compactRevision;
+    this.position = { revision: oldest, index: 0 };
+  }
+
+  /** True if the part has nothing that is before the position. */
+  private isAfter({ revision, index }: RevisionPart): boolean {
+    const { position } = this;
+    return revision > position.revision || (revision === position.revision && index >= position.index);
+  }
+
+  /** @throws StoreError damaged: something between the part and the position is missing */
+  private mustFollow({ revision, index, more, events }: RevisionPart): void {
+    const { position } = this;
+    const follows =
+      position.index === 0
+        ? revision === position.revision - 1 && !more
+        : revision === position.revision && index + events.length >= position.index;
+    if (!follows && !this.model.mayLack(this.nextRevision)) throw missing(this.nextRevision);
+  }
+
+  /** The revision before the position, or of the events before it. */
+  private get nextRevision(): Revision {
+    const { revision, index } = this.position;
+    return index > 0 ? revision : revision - 1;
+  }
+
+  /** Takes the events of a part that are before the position, the last one first. Returns false if the page is full. */
+  private take(part: RevisionPart): boolean {
+    const { revision, index, events } = part;
+    this.mustFollow(part);
+    this.isFull = this.isOverLimit(revision);
+    if (this.isFull) return false;
+    const isCut = revision === this.position.revision;
+    const end = isCut ? Math.min(this.position.index - index, events.length) : events.length;
+    for (let i = end - 1; i >= 0; i -= 1) {
+      if (this.takeEvent(part, events[i] as StoredEvent)) continue;
+      this.position = { revision, index: index + i + 1 };
+      this.isFull = true;
+      return false;
+    }
+    this.position = { revision, index };
+    return true;
+  }
 }

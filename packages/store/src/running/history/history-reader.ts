@@ -55,7 +55,7 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Steps<Kv
  * A page of what revisions did. A compacted start is an error; 0 means the oldest revision.
  *
  * The next revisions are read one after the other. If too few of them changed the range, its keys are asked when they
- * changed, and only those revisions are read (history-back.ts).
+ * changed, and only those revisions are read (changes-of-range.ts).
  */
 export class PageForward extends HistoryLines {
   /** The next event to read. */

@@ -30,7 +30,7 @@ import {
 /** About 50 MB of versions of 100 B. */
 export const DEFAULT_SPAN_REVISIONS = 2 ** 18;
 
-export interface FoundVersion {
+interface FoundVersion {
   readonly logical: Buffer;
   readonly sealed: Buffer;
   /** A stub, if the value is stored apart. */

@@ -52,7 +52,7 @@ export const DEFAULT_APART_BYTES = 512;
 /** The bytes of a record. They never change. */
 export type KvRecord = Buffer;
 
-export interface PutNumbers {
+interface PutNumbers {
   readonly revision: number;
   readonly lease: LeaseName;
   /** As DEFAULT_APART_BYTES; at least 1. */
@@ -168,23 +168,18 @@ export function inlineRecord(record: KvRecord): KvRecord {
 export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
   const isRecord = record.length >= VALUE && (record.readUInt8(0) === INLINE || isStub(record));
   if (!isRecord) throw damaged(`the record of ${nameOf(key)} has an unknown form`);
-  const a = hashA(record);
-  const b = hashB(record);
+
   const valueCrc = isStub(record)
     ? mixed(checkOfStub(record), record.readUInt32BE(LENGTH))
     : crc32(record.subarray(VALUE));
-  writeHash(scratch(record), crc32(key), valueCrc);
-  if (hashA(SCRATCH) !== a || hashB(SCRATCH) !== b)
+  record.copy(SCRATCH, 0, 0, VALUE);
+  writeHash(SCRATCH, crc32(key), valueCrc);
+  if (hashA(SCRATCH) !== hashA(record) || hashB(SCRATCH) !== hashB(record))
     throw damaged(`the record of ${nameOf(key)} fails its checksum`);
   return record;
 }
 
 const SCRATCH = Buffer.alloc(VALUE);
-
-function scratch(record: Buffer): Buffer {
-  record.copy(SCRATCH, 0, 0, VALUE);
-  return SCRATCH;
-}
 
 /** Hashes the numbers in `record` and the checksums of key and value, and writes the hash into the record. */
 function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {

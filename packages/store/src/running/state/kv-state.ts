@@ -58,8 +58,8 @@ import { StateModel } from '../apply/model.js';
 import { Preparation } from '../apply/preparation.js';
 import type { RightsTable } from '../apply/rights.js';
 import { compactPage, programsThrough } from '../history/compactor.js';
-import { PageBack } from '../history/history-back.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
+import { PageBack } from '../history/history-lines.js';
 import { entryAt, PageForward } from '../history/history-reader.js';
 import { journalPage } from '../history/journal-page.js';
 import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
@@ -68,12 +68,16 @@ import { scanState } from '../history/scan.js';
 import { jobsPage } from '../queues/jobs-page.js';
 import { loadQueues } from '../queues/load-queues.js';
 import type { QueueTable } from '../queues/queue-table.js';
-import { type FrozenState, inPages, operationsOf } from './frozen-state.js';
-import { discardGenerations, type InstallTarget, StateInstaller } from './installer.js';
 import { textRangeOf } from './key-range.js';
 import { entryOf } from './kv-record.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
-import { type SnapshotExtent, StateSnapshot } from './snapshot.js';
+import {
+  discardGenerations,
+  type InstallTarget,
+  type SnapshotExtent,
+  StateInstaller,
+  StateSnapshot,
+} from './snapshot.js';
 import { type LoadedState, scrubState, stateOn, type Tables } from './state-loader.js';
 import {
   flushKey,
@@ -84,6 +88,7 @@ import {
   STATE_HEAD_KEY,
   type StateHead,
 } from './state-records.js';
+import { type FrozenState, inPages, operationsOf } from './write-back.js';
 
 const REPLACED = 'the state was replaced during the read, which must begin again';
 
@@ -233,11 +238,7 @@ export class KvState implements StateMachine {
 
   /** Hashes all keys with their values. */
   hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
-    const { epoch } = this;
-    run(this.store, hashKeys(this.model, query), (error, found) => {
-      // If the state was replaced during the read, the hash may cover a part of each.
-      done(epoch === this.epoch ? error : new KvdError('KVD_UNAVAILABLE', REPLACED), found);
-    });
+    run(this.store, hashKeys(this.model, query), this.ofThisState(done, true));
   }
 
   history(query: HistoryQuery, done: Done<HistoryPage>): void {
@@ -249,10 +250,10 @@ export class KvState implements StateMachine {
   }
 
   revisionAt(request: RevisionAtRequest, now: Moment, done: Done<RevisionAt>): void {
-    const { epoch } = this;
+    const end = this.ofThisState(done, true);
     revisionAt(this.model, request, now).then(
-      (found) => done(epoch === this.epoch ? null : new KvdError('KVD_UNAVAILABLE', REPLACED), found),
-      (error: Error) => this.ofThisState(done)(error, NO_REVISION),
+      (found) => end(null, found),
+      (error: Error) => end(error, NO_REVISION),
     );
   }
 
@@ -435,11 +436,14 @@ export class KvState implements StateMachine {
     runInTurn(this.queue, this.store, steps, done);
   }
 
-  /** If the state was replaced during a read, missing records were removed and are not damaged. */
-  private ofThisState<T>(done: Done<T>): Done<T> {
+  /**
+   * If the state was replaced during a read, missing records were removed and are not damaged. A read that `opensReaders`
+   * as it goes may have seen a part of each state, so it fails in any case.
+   */
+  private ofThisState<T>(done: Done<T>, opensReaders = false): Done<T> {
     const { epoch } = this;
     return (error, result) => {
-      const isReplaced = error instanceof StoreError && epoch !== this.epoch;
+      const isReplaced = epoch !== this.epoch && (opensReaders || error instanceof StoreError);
       done(isReplaced ? new KvdError('KVD_UNAVAILABLE', REPLACED) : error, result);
     };
   }

@@ -5,7 +5,7 @@ import type { KvRecord } from './kv-record.js';
 import type { Layer } from './write-back.js';
 
 /** What the layers above the disk say about the keys of a range. */
-export interface Overlay {
+interface Overlay {
   /** Keys that were set or deleted one by one; null: deleted. */
   readonly changed: ReadonlyMap<string, KvRecord | null>;
   /** Keys that were deleted together, unless `changed` has them. */

@@ -58,12 +58,8 @@ export class StateReader implements RangeReader {
       if (error !== null) return done(error, []);
       const inValues = new Map(ofValues.map((key, i) => [key, found[i]]));
       const rest = keys.filter((key) => inValues.get(key) === undefined && this.mayBeRecord(key));
-      if (rest.length === 0) {
-        return done(
-          null,
-          keys.map((key) => inValues.get(key)),
-        );
-      }
+      // All keys are of values then.
+      if (rest.length === 0) return done(null, found);
       this.records.getMany(rest, (failure, others) => {
         const inRecords = new Map(rest.map((key, i) => [key, others[i]]));
         done(failure, failure === null ? keys.map((key) => inValues.get(key) ?? inRecords.get(key)) : []);

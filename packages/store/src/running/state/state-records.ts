@@ -130,7 +130,7 @@ export interface Retention {
  * The history on this disk. Compaction removes it in the background, so replicas differ at the same slot. It
  * has a hash of its own and is no part of the content hash.
  */
-export interface KeptHistory {
+interface KeptHistory {
   /** Versions superseded at or below this revision were removed. */
   readonly compactedThrough: Revision;
   readonly records: number;

@@ -56,7 +56,7 @@ import {
 } from './state-records.js';
 
 /** Opens the two databases of a state. */
-export interface StateDatabases {
+interface StateDatabases {
   openRecords(): Promise<OrderedStore>;
   /** @throws StoreError if there is none and `create` is false */
   openValues(create: boolean): Promise<CompactableStore>;

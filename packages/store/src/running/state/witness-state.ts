@@ -31,7 +31,7 @@ import type { DurableMark } from '../log/log-store.js';
 import { addConfiguration, trimConfigurations } from './configurations.js';
 
 /** What a witness needs of its log. */
-export interface WitnessLog {
+interface WitnessLog {
   readonly durable: DurableMark;
   /** Calls `task` later, but never after the process died. */
   defer(task: () => void): void;

@@ -2,11 +2,16 @@
  * What was applied and is not on disk yet, and a bounded cache of records that are (ARCHITECTURE, "The
  * state"). A read looks at the active layer, the frozen layer, the cache, and then at the disk.
  */
+import type { Revision } from '@kvd/protocol';
 import { compareText, placeIn } from '../../bytes/bytes.js';
+import type { StoreOp } from '../../database/ordered-store.js';
 import { areIn, type Victims } from '../apply/victims.js';
+import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
 import { isIn, type TextRange } from './key-range.js';
 import { type KvRecord, storedOf } from './kv-record.js';
 import { RecordCache } from './record-cache.js';
+import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
+import { hasNewValue, valueOp } from './values-apart.js';
 
 /** Putting the keys of a layer in order costs as much as looking at all of them this many times. */
 const PASSES_MAX = 16;
@@ -200,4 +205,56 @@ function merged(a: readonly string[], b: readonly string[]): string[] {
     keys.push(key);
   }
   return keys;
+}
+
+// What a flush writes: the state at the end of a slot, as operations in pages.
+
+/** Operations that are made in one turn: a fraction of a millisecond. */
+const PAGE_OPS = 256;
+
+export interface FrozenState {
+  /** Without the kept history, which is known only when the flush is written. */
+  readonly head: StateHead;
+  readonly layer: Layer;
+  readonly history: HistoryLayer;
+  /** Operations on logical keys. */
+  readonly tables: readonly Iterable<StoreOp>[];
+}
+
+/** Makes the operations of a flush, except for the head. `flushed` is the revision on disk. */
+export function* operationsOf(
+  { head, layer, tables }: FrozenState,
+  history: HistoryRecords,
+  flushed: Revision,
+  writeBack: WriteBack,
+): Generator<StoreOp> {
+  const { generation } = head;
+  const prefix = generationPrefix(generation);
+  for (const [key, record] of layer.changed()) {
+    writeBack.cache.set(key, record);
+    yield { key: kvKey(prefix, key), value: record === null ? null : storedOf(record) };
+    if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
+  }
+  for (const key of layer.swept()) {
+    // That they are absent is not kept in the cache, because there are so many.
+    writeBack.cache.forget(key);
+    yield { key: kvKey(prefix, key), value: null };
+  }
+  for (const table of tables) for (const op of table) yield onDisk(generation, op);
+  for (const op of history.make()) yield onDisk(generation, op);
+}
+
+function onDisk(generation: number, { key, value }: StoreOp): StoreOp {
+  return { key: stateKey(generation, key), value };
+}
+
+export function* inPages(ops: Iterable<StoreOp>): Generator<readonly StoreOp[]> {
+  let page: StoreOp[] = [];
+  for (const op of ops) {
+    page.push(op);
+    if (page.length < PAGE_OPS) continue;
+    yield page;
+    page = [];
+  }
+  if (page.length > 0) yield page;
 }

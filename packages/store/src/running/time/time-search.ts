@@ -6,21 +6,21 @@ import type { Revision } from '@kvd/protocol';
 import { Reckoning, type Stamp } from './reckoning.js';
 
 /** A log in parts, ascending. */
-export interface StampedParts<S extends Stamp> {
+interface StampedParts<S extends Stamp> {
   readonly count: number;
   /** Undefined: the part has no stamp. */
   first(part: number): Promise<S | undefined>;
   all(part: number): Promise<PartStamps<S>>;
 }
 
-export interface PartStamps<S extends Stamp> {
+interface PartStamps<S extends Stamp> {
   readonly stamps: readonly S[];
   /** What another clock showed at the end of the part, if that is known. */
   readonly other?: Stamp | undefined;
 }
 
 /** What is known of the times around a moment. */
-export interface TimesAround<S extends Stamp> {
+interface TimesAround<S extends Stamp> {
   /** Ascending. Far from the moment, most are left out. */
   readonly stamps: readonly S[];
   /** When these changes were made. */
