@@ -239,8 +239,9 @@ t.test('people use the console of a local cluster', { skip: NO_BROWSER }, async 
     await page.getByRole('heading', { name: 'Queue mails, paused' }).waitFor();
     t.match([await queue.status(), await queue.settings()], [{ waiting: 58, failed: 0 }, { paused: true }]);
     await press('Resume');
+    await page.getByRole('button', { name: 'Pause' }).waitFor();
     await press('End schedule digest');
-    await page.getByText('None at the moment.').waitFor();
+    await page.getByText('Schedule digest').waitFor({ state: 'detached' });
     t.match([(await queue.schedules()).length, await queue.settings()], [0, { paused: false }]);
     await page.getByRole('link', { name: 'Coordination' }).click();
     await page.getByRole('region', { name: 'Journals' }).getByText('last entry: 1').waitFor();

@@ -141,6 +141,24 @@ export function QueueView({
         Queue {shown(name)}
         {now?.isPaused ? ', paused' : ''}
       </h1>
+      <ul aria-label="Schedules" hidden={!now?.schedules.length}>
+        {now?.schedules.map(({ id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data }) => (
+          <li key={id}>
+            <b>Schedule {shown(bytesOf(id))}</b>
+            <small class="help">
+              {cron ? `${cron} in ${timeZone}` : `every ${duration(everyMs)}`}, next run{' '}
+              {nextMs ? moment(nextMs) : 'not planned'}
+            </small>
+            {button(
+              'End',
+              `End schedule ${id}`,
+              'DELETE',
+              `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`,
+            )}
+            <Field name="data" value={data} />
+          </li>
+        ))}
+      </ul>
       <nav aria-label="Jobs by state">
         {STATES.map((each) => (
           <a key={each} href={hrefOfQueue(name, each)} aria-current={each === state ? 'page' : undefined}>
@@ -177,26 +195,6 @@ export function QueueView({
           Show more of {count(total)}
         </button>
       ) : null}
-      <h2>Schedules</h2>
-      {now?.schedules.length === 0 ? <p class="help">None at the moment.</p> : null}
-      <ul aria-label="Schedules">
-        {now?.schedules.map(({ id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data }) => (
-          <li key={id}>
-            <b>{shown(bytesOf(id))}</b>
-            <small class="help">
-              {cron ? `${cron} in ${timeZone}` : `every ${duration(everyMs)}`}, next run{' '}
-              {nextMs ? moment(nextMs) : 'not planned'}
-            </small>
-            {button(
-              'End',
-              `End schedule ${id}`,
-              'DELETE',
-              `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`,
-            )}
-            <Field name="data" value={data} />
-          </li>
-        ))}
-      </ul>
       <Command text={`kvctl queue list ${shellWord(shown(name))} --state ${state}`} />
     </div>
   );
