@@ -216,3 +216,24 @@ t.test('the state and the reference have the same jobs', async (t) => {
     }
   }
 });
+
+t.test(
+  'a limit that is set again counts what began before, though the queue was empty between',
+  async (t) => {
+    const pair = new Pair();
+    await pair.found();
+    const [granted] = await pair.apply([{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 100_000 }]);
+    const lease = granted?.type === 'lease' ? granted.lease : 0;
+    const begin = (id: string): Command =>
+      txn(
+        op.put(`${QUEUE}limit`, '{"jobs":1,"perMs":500}'),
+        op.put(`${QUEUE}worker/w`, '{"room":1}', { lease }),
+        op.enqueue('q', 1, { id }),
+      );
+    const empty = txn(op.delete(`${QUEUE}limit`), op.delete(`${QUEUE}worker/w`));
+    for (const command of [begin('a'), txn(op.moveJob('q', 'a', 'done')), empty, begin('b')])
+      await pair.apply([command]);
+    t.same(await pair.keys(), pair.expected);
+    t.notMatch(pair.expected.join(), 'running/b');
+  },
+);

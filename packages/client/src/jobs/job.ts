@@ -225,7 +225,11 @@ export class Job<Data = unknown> {
   private async change(operations: readonly TxnOperation[]): Promise<TxnResult> {
     const { kv, keys, shift } = this.employer;
     const change = keys.whileHeld(this.id, this.given.claim, ...operations);
-    const done = await settle(kv, () => commit(kv, change), shift.signal);
+    const done = await settle(
+      kv,
+      () => commit(kv, change),
+      () => shift.signal,
+    );
     if (done.succeeded) return done;
     throw this.lose();
   }

@@ -50,7 +50,11 @@ async function take(kv: Operations, keys: QueueKeys, shift: Shift, place: Entry)
     .txn()
     .if(compare.exists(shift.key), compare.modRevision(place.key, '=', place.modRevision))
     .then(op.delete(place.key), op.put(keys.of('running', id), running));
-  const { succeeded, revision: claim } = await settle(kv, () => change.commit(), shift.signal);
+  const { succeeded, revision: claim } = await settle(
+    kv,
+    () => change.commit(),
+    () => shift.signal,
+  );
   return succeeded ? stored(kv, keys, id, claim) : null;
 }
 

@@ -49,7 +49,7 @@ export async function persist<T>(task: () => Promise<T>, signal: AbortSignal): P
 export async function settle(
   kv: Operations,
   change: () => Promise<TxnResult>,
-  signal: AbortSignal,
+  signal: () => AbortSignal,
 ): Promise<TxnResult> {
   for (;;) {
     try {
@@ -58,7 +58,7 @@ export async function settle(
       if (!(error instanceof KvdError) || error.outcome !== 'unknown') throw error;
       const { operationId } = error;
       if (operationId === undefined) throw error;
-      const known = await persist(() => kv.outcome(operationId), signal).catch(() => null);
+      const known = await persist(() => kv.outcome(operationId), signal()).catch(() => null);
       if (known === null) throw error;
       if (known.status === 'applied' && known.result.type === 'txn') return known.result as TxnResult;
       if (known.status !== 'never') throw error;

@@ -22,7 +22,7 @@ export class Together {
 
   constructor(
     private readonly kv: Operations,
-    /** When it fires, an outcome that is not known by then stays so. */
+    /** Called when an answer is lost. When its signal fires, an outcome that is not known by then stays so. */
     private readonly signal: () => AbortSignal,
   ) {}
 
@@ -54,7 +54,7 @@ export class Together {
     const { kv, signal } = this;
     try {
       const change = kv.txn().then(...items.map(({ operation }) => operation));
-      const { results } = await settle(kv, () => change.commit(), signal());
+      const { results } = await settle(kv, () => change.commit(), signal);
       for (const [i, { resolve }] of items.entries()) resolve(results[i] as OperationDone);
     } catch (error) {
       // One of them is refused, and the others are not.
