@@ -10,7 +10,7 @@ import {
   type Linearizability,
 } from './linearizability/linearizability.js';
 import { checkLostWrites } from './findings/lost-writes.js';
-import { type History, HistoryError, missingField, OPERATIONS_MAX } from './history/operation.js';
+import { checkSize, type History, malformed, missingField, OPERATIONS_MAX } from './history/operation.js';
 import { checkRepeated } from './findings/repeated.js';
 import { checkRevisions } from './findings/revisions.js';
 
@@ -52,9 +52,10 @@ export function checkHistory(history: History, options: CheckOptions = {}): Hist
   // Keys with a lost write are left out, because the finding explains the loss better than a search could.
   const linearizability = checkLinearizability(withFinalReads(history, lost.keys), options);
   const [repeated, revisions] = [checkRepeated(history), checkRevisions(history)];
-  const findings = lost.count + repeated.count + revisions.count;
+  const { verdict } = linearizability;
+  const hasFindings = lost.count + repeated.count + revisions.count > 0;
   return {
-    verdict: verdictOf(linearizability, findings),
+    verdict: hasFindings ? 'violated' : verdict === 'linearizable' ? 'ok' : verdict,
     operations: history.operations.length,
     acknowledged: counts.ok,
     failed: counts.fail,
@@ -66,29 +67,18 @@ export function checkHistory(history: History, options: CheckOptions = {}): Hist
   };
 }
 
-function verdictOf(linearizability: Linearizability, findings: number): HistoryReport['verdict'] {
-  if (linearizability.verdict === 'violated' || findings > 0) return 'violated';
-  return linearizability.verdict === 'undecided' ? 'undecided' : 'ok';
-}
-
 function listOf({ count, list }: Findings): FindingList {
   return { count, list };
 }
 
-function validate(history: History): void {
-  if (history.operations.length > OPERATIONS_MAX) {
-    throw new HistoryError('HISTORY_TOO_LARGE', `more than ${OPERATIONS_MAX} operations`);
-  }
-  history.operations.forEach((operation, index) => {
+function validate({ operations }: History): void {
+  checkSize(operations.length, OPERATIONS_MAX, 'operations');
+  operations.forEach((operation, index) => {
     const missing = missingField(operation);
     const { start, end } = operation;
-    if (missing !== undefined) throw malformed(index, `is ok, but has no ${missing}`);
+    if (missing !== undefined) throw malformed(`operation ${index} is ok, but has no ${missing}`);
     if (!Number.isFinite(start) || (end !== null && !(Number.isFinite(end) && end >= start))) {
-      throw malformed(index, 'ends before it starts, or its times are no numbers');
+      throw malformed(`operation ${index} ends before it starts, or its times are no numbers`);
     }
   });
-}
-
-function malformed(index: number, what: string): HistoryError {
-  return new HistoryError('HISTORY_MALFORMED', `operation ${index} ${what}`);
 }

@@ -3,9 +3,8 @@
  *
  * - history/: operations, and how to record and name them
  * - formats/: reads and writes histories as text
- * - linearizability/: splits a history into parts and judges each
- * - search/: searches an order for the steps of one key
- * - group/: searches an order for keys that transactions connect
+ * - linearizability/: splits a history into groups of keys and judges each
+ * - search/: searches an order for the steps of one group, and a small proof if there is none
  * - findings/: checks that need no search: lost writes, repeated operations, revisions
  * - reports/: a report as text, JSON or HTML
  */

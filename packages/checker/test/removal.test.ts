@@ -4,11 +4,10 @@
  * histories that can be ordered.
  */
 import { test } from 'tap';
-import { effectOf, withoutKeys, withoutUnnoticed } from '../src/group/group-minimize.js';
-import { searchGroup } from '../src/group/group-search.js';
-import { judge } from '../src/search/minimize.js';
 import { partition } from '../src/linearizability/partition.js';
-import { withoutRemovable } from '../src/search/removal.js';
+import { Problem } from '../src/search/problem.js';
+import { effectOf, withoutKeys, withoutUnnoticed } from '../src/search/removal.js';
+import { search } from '../src/search/search.js';
 import { linearizableHistory, Random } from './support/random.js';
 import { transactionalHistory } from './support/transactions.js';
 
@@ -38,18 +37,19 @@ test('steps of one key that are removable can be removed', (t) => {
         ['get', 'get', 'append', 'delete'],
       ]),
     });
-    for (const [, steps] of partition({ operations }).registers) {
+    for (const { steps } of partition({ operations }).groups) {
       const byStart = [...steps].sort((a, b) => a.start - b.start);
-      const smaller = withoutRemovable(byStart, ...stretch(random, byStart.length));
+      const smaller = withoutUnnoticed(byStart, ...stretch(random, byStart.length));
       removed += byStart.length - smaller.length;
-      if (judge(smaller, null, unlimited) !== 'yes') t.fail(`seed ${seed}`, { byStart, smaller });
+      if (search(new Problem(smaller, 1, null), unlimited).answer !== 'yes')
+        t.fail(`seed ${seed}`, { byStart, smaller });
     }
   }
   t.ok(removed > 3_000, `${removed} steps were removed`);
   t.end();
 });
 
-test('transitions, demands and keys of a group that are removable can be removed', (t) => {
+test('steps, demands and keys of a group that are removable can be removed', (t) => {
   let removed = 0;
   for (let seed = baseSeed; seed < baseSeed + 3_000; seed++) {
     const random = new Random(seed);
@@ -64,20 +64,20 @@ test('transitions, demands and keys of a group that are removable can be removed
       toldShare: random.pick([0.3, 1]),
       versions: true,
     });
-    for (const { keys, transitions } of partition(history).groups) {
-      const byStart = [...transitions].sort((a, b) => a.start - b.start);
+    for (const { keys, steps } of partition(history).groups) {
+      const byStart = [...steps].sort((a, b) => a.start - b.start);
       const weaker = byStart.map((step) =>
         step.ways.length === 1 && random.chance(0.3) ? effectOf(step) : step,
       );
       const dropped = new Set(keys.map((_, place) => place).filter(() => random.chance(0.2)));
       const fewer = withoutKeys(weaker, dropped);
       if (fewer.length === 0) continue;
-      const smaller = withoutUnnoticed(fewer, keys.length, ...stretch(random, fewer.length));
+      const smaller = withoutUnnoticed(fewer, ...stretch(random, fewer.length));
       removed += fewer.length - smaller.length;
-      const { answer } = searchGroup(smaller, keys.length, null, unlimited, 1);
+      const { answer } = search(new Problem(smaller, keys.length, null), unlimited, 1);
       if (answer !== 'yes') t.fail(`seed ${seed}: ${answer}`, { byStart, smaller });
     }
   }
-  t.ok(removed > 3_000, `${removed} transitions were removed`);
+  t.ok(removed > 3_000, `${removed} steps were removed`);
   t.end();
 });

@@ -34,10 +34,13 @@ export class Findings {
   /** All keys with a finding, including findings beyond the list. */
   readonly keys = new Set<string>();
 
+  /** In `operations`, final reads may stand as -1. */
   add(kind: FindingKind, key: string | null, operations: readonly number[], explanation: string): void {
     this.count++;
     if (key !== null) this.keys.add(key);
-    if (this.list.length < FINDINGS_MAX) this.list.push({ kind, key, operations, explanation });
+    if (this.list.length < FINDINGS_MAX) {
+      this.list.push({ kind, key, operations: operations.filter((index) => index >= 0), explanation });
+    }
   }
 }
 

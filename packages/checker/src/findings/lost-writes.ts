@@ -6,19 +6,17 @@
  *
  * A write of unknown outcome may be the last one too, but it cannot be lost. A key that was only ever added
  * to holds the sum of all acknowledged additions and some of the unknown ones. Versions also reveal lost
- * writes (uncounted.ts). The search finds the remaining cases: final values that no order of all answers
- * leaves.
+ * writes. The search finds the remaining cases: final values that no order of all answers leaves.
  */
+import { readingsOf, writesByKey } from './facts.js';
 import { Findings } from './finding.js';
-import { keysOf, onKey } from '../group/on-key.js';
-import { integerOf, keysOfMove, type Transition, writes } from '../group/transition.js';
-import type { FinalRead, History } from '../history/operation.js';
-import { type Group, partition } from '../linearizability/partition.js';
-import type { Step } from '../search/steps.js';
-import { shown } from '../history/text.js';
-import { checkUncounted } from './uncounted.js';
+import { actionsOf, mayChange } from '../history/actions.js';
+import { type FinalRead, type History, initialOf } from '../history/operation.js';
+import { hasPrefix, integerOf, shown } from '../history/text.js';
 import { nameOperation } from '../history/wording.js';
-import { takenRevision } from '../history/written.js';
+import { partition } from '../linearizability/partition.js';
+import { at, countWhile, distinct, groupBy, least, most, obtain, sortedBy } from '../lists.js';
+import { isKnown, type Use, usesOf, writes } from '../search/steps.js';
 
 /**
  * Finds lost writes.
@@ -26,147 +24,108 @@ import { takenRevision } from '../history/written.js';
  */
 export function checkLostWrites(history: History): Findings {
   const findings = new Findings();
-  checkFinals(history, findings);
-  checkUncounted(history, findings);
+  if (history.finals?.length) checkFinals(history, history.finals, findings);
+  if (initialOf(history) === null) checkVersions(history, findings);
   return findings;
 }
 
-function checkFinals(history: History, findings: Findings): void {
-  const finals = history.finals ?? [];
-  if (finals.length === 0) return;
-  const { registers, groups } = partition(history);
-  const byKey = transitionsByKey(groups);
-  for (const [key, reads] of groupByKey(finals)) {
-    const transitions = byKey.get(key) ?? [];
-    const steps = (registers.get(key) ?? transitions.flatMap(stepsOf)).filter(
-      (step) => step.sets !== undefined || step.appends !== undefined,
-    );
+function checkFinals(history: History, finals: readonly FinalRead[], findings: Findings): void {
+  const changes = new Map<string, Use[]>();
+  for (const { keys, steps } of partition(history).groups) {
+    for (const use of steps.flatMap(usesOf).filter(writes))
+      obtain(changes, at(keys, use.key), () => []).push(use);
+  }
+  for (const [key, reads] of groupBy(finals, (read) => read.key)) {
     for (const read of reads) {
-      checkFinal(history, steps, read, findings);
-      checkSum(history, transitions, read, findings);
+      checkFinal(history, changes.get(key) ?? [], read, findings);
+      checkSum(history, changes.get(key) ?? [], read, findings);
     }
-    checkAgreement(key, reads, findings);
-  }
-}
-
-/** A transition, and the place of one of its keys in the group. */
-interface Placed {
-  readonly transition: Transition;
-  readonly place: number;
-}
-
-function transitionsByKey(groups: readonly Group[]): Map<string, Placed[]> {
-  const byKey = new Map<string, Placed[]>();
-  for (const { keys, transitions } of groups) {
-    const ofPlaces = keys.map((key) => {
-      const placed: Placed[] = [];
-      byKey.set(key, placed);
-      return placed;
-    });
-    for (const transition of transitions) {
-      for (const place of keysOf(transition)) ofPlaces[place]?.push({ transition, place });
+    const first = at(reads, 0);
+    for (const other of reads) {
+      const { modRevision = first.modRevision } = other;
+      if (first.value === other.value && (first.modRevision ?? modRevision) === modRevision) continue;
+      const explanation = `in the end replica ${first.replica} holds ${word(first)} under ${shown(key)}, but replica ${other.replica} ${word(other)}`;
+      findings.add('replicas-differ', key, [], explanation);
     }
   }
-  return byKey;
 }
 
-/** One step for each way in which the transition may have taken effect. */
-function stepsOf({ transition, place }: Placed): Step[] {
-  return transition.ways.flatMap((way) => onKey({ ...transition, ways: [way] }, place) ?? []);
+function word({ value, modRevision }: FinalRead): string {
+  return shown(value) + (modRevision === undefined ? '' : ` (revision ${modRevision})`);
 }
 
-function checkSum(
-  history: History,
-  transitions: readonly Placed[],
-  read: FinalRead,
-  findings: Findings,
-): void {
-  const [initial, held] = [integerOf(history.initial ?? null), integerOf(read.value)];
-  if (initial === undefined || held === undefined || transitions.length === 0) return;
-  let [least, most] = [initial, initial];
-  for (const { transition, place } of transitions) {
-    const changes = transition.ways.map(({ moves }) => {
-      return moves.filter((move) => writes(move) && keysOfMove(move).includes(place));
-    });
-    const sums: bigint[] = transition.end === Number.POSITIVE_INFINITY ? [0n] : [];
-    for (const moves of changes) {
-      if (moves.some(({ type }) => type !== 'add')) return;
-      sums.push(moves.reduce((sum, move) => sum + (move.type === 'add' ? move.delta : 0n), 0n));
-    }
-    least += sums.reduce((a, b) => (b < a ? b : a));
-    most += sums.reduce((a, b) => (b > a ? b : a));
+function checkFinal(history: History, changes: readonly Use[], read: FinalRead, findings: Findings): void {
+  const { replica, key, value, modRevision } = read;
+  let lost = changes.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
+  if (lost.length === 0) {
+    const latestStart = most(changes.filter(isKnown), ({ start }) => start);
+    const last = changes.filter(({ end }) => end >= latestStart);
+    if (last.some(({ sets, appends }) => (appends === undefined ? sets === value : value?.endsWith(appends))))
+      return;
+    lost = last.filter(isKnown);
   }
-  if (least <= held && held <= most) return;
-  const range = least === most ? String(least) : `from ${least} to ${most}`;
+  const holds = `replica ${replica} holds ${shown(value)}`;
+  const revision = modRevision === undefined ? '' : ` of revision ${modRevision}`;
+  for (const { operation } of lost.map(({ step }) => step)) {
+    const explanation = `${nameOperation(history, operation)} was acknowledged, but ${holds}${revision} in the end`;
+    findings.add('lost-write', key, [operation], explanation);
+  }
+  if (lost.length > 0 || value === initialOf(history)) return;
+  findings.add('lost-write', key, [], `${holds} under ${shown(key)} in the end, which nobody wrote`);
+}
+
+function checkSum(history: History, changes: readonly Use[], read: FinalRead, findings: Findings): void {
+  const [initial, held] = [integerOf(initialOf(history)), integerOf(read.value)];
+  if (initial === undefined || held === undefined || changes.length === 0) return;
+  if (changes.some(({ adds }) => adds === undefined)) return;
+  let [lowest, highest] = [initial, initial];
+  for (const [step, ofWays] of groupBy(changes, (use) => use.step)) {
+    const sums = ofWays.map(({ adds = 0 }) => BigInt(adds));
+    if (!isKnown(step)) sums.push(0n);
+    lowest += sums.reduce((a, b) => (b < a ? b : a));
+    highest += sums.reduce((a, b) => (b > a ? b : a));
+  }
+  if (lowest <= held && held <= highest) return;
+  const range = lowest === highest ? lowest : `from ${lowest} to ${highest}`;
   const explanation = `replica ${read.replica} holds ${held} under ${shown(read.key)} in the end, but what was added comes to ${range}`;
   findings.add('sum-wrong', read.key, [], explanation);
 }
 
-function groupByKey(finals: readonly FinalRead[]): Map<string, FinalRead[]> {
-  const groups = new Map<string, FinalRead[]>();
-  for (const read of finals) {
-    const group = groups.get(read.key) ?? [];
-    group.push(read);
-    groups.set(read.key, group);
-  }
-  return groups;
-}
-
-function checkFinal(history: History, steps: readonly Step[], read: FinalRead, findings: Findings): void {
-  const newer = steps.filter((step) => {
-    const operation = history.operations[step.operation];
-    const revision = operation === undefined ? undefined : takenRevision(operation);
-    return revision !== undefined && read.modRevision !== undefined && revision > read.modRevision;
+/**
+ * Checks that the version of a key counts every write that was acknowledged before the version was read. A
+ * version counts the writes since the key was created. So the check applies only to keys that cannot have
+ * been deleted before. Reports each key once, and no key that already has a finding.
+ */
+function checkVersions(history: History, findings: Findings): void {
+  const readings = readingsOf(history).filter(({ version }) => version !== undefined);
+  if (readings.length === 0) return;
+  const clearings = history.operations.flatMap((operation) => {
+    return actionsOf(operation)
+      .filter(mayChange)
+      .flatMap(({ action }) => ('prefix' in action ? { prefix: action.prefix, operation } : []));
   });
-  for (const step of newer) tellLost(history, step, read, findings);
-  if (newer.length > 0) return;
-  const latestStart = steps
-    .filter((step) => step.end !== Number.POSITIVE_INFINITY)
-    .reduce((latest, step) => Math.max(latest, step.start), Number.NEGATIVE_INFINITY);
-  const last = steps.filter((step) => step.end >= latestStart);
-  const acknowledged = last.filter((step) => step.end !== Number.POSITIVE_INFINITY);
-  const isUntouched = acknowledged.length === 0 && read.value === (history.initial ?? null);
-  if (isUntouched || last.some((step) => leaves(step, read))) return;
-  for (const step of acknowledged) tellLost(history, step, read, findings);
-  if (acknowledged.length === 0) {
-    const explanation = `replica ${read.replica} holds ${shown(read.value)} under ${shown(read.key)} in the end, which nobody wrote`;
-    findings.add('lost-write', read.key, [], explanation);
+  const byKey = writesByKey(history);
+  const facts = new Map<string, { ends: number[]; firstDeletion: number }>();
+  const factsOf = (key: string) => {
+    const ofKey = byKey.get(key) ?? [];
+    // A transaction counts once.
+    const writers = distinct(ofKey.filter(({ value }) => value !== null).map(({ operation }) => operation));
+    const ends = writers.flatMap(({ outcome, end }) => (outcome === 'ok' ? (end ?? []) : []));
+    const deletions = [
+      ...ofKey.filter(({ value }) => value === null),
+      ...clearings.filter(({ prefix }) => hasPrefix(key, prefix)),
+    ];
+    return {
+      ends: sortedBy(ends, Number),
+      firstDeletion: least(deletions, ({ operation }) => operation.start),
+    };
+  };
+  for (const { key, version = 0, index, start, end, name } of readings) {
+    const { ends, firstDeletion } = obtain(facts, key, () => factsOf(key));
+    const acknowledged = countWhile(ends, (writeEnd) => writeEnd < start);
+    const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;
+    if (version >= acknowledged || findings.keys.has(key) || mayBeDeleted) continue;
+    const explanation = `${name()}: version ${version} of ${shown(key)}, but ${acknowledged} writes of it were acknowledged before`;
+    findings.add('lost-write', key, [index], explanation);
   }
-}
-
-/** True when `read` may find what `step` left. */
-function leaves(step: Step, read: FinalRead): boolean {
-  if (step.appends !== undefined) return read.value !== null && read.value.endsWith(step.appends);
-  return step.sets === read.value;
-}
-
-function tellLost(history: History, step: Step, read: FinalRead, findings: Findings): void {
-  const operation = history.operations[step.operation];
-  if (operation === undefined) return;
-  const at = read.modRevision === undefined ? '' : ` of revision ${read.modRevision}`;
-  const explanation =
-    `${nameOperation(operation, step.operation)} was acknowledged, ` +
-    `but replica ${read.replica} holds ${shown(read.value)}${at} in the end`;
-  findings.add('lost-write', read.key, [step.operation], explanation);
-}
-
-function checkAgreement(key: string, reads: readonly FinalRead[], findings: Findings): void {
-  const [first, ...others] = reads;
-  for (const other of others) {
-    const sameRevision =
-      first?.modRevision === undefined ||
-      other.modRevision === undefined ||
-      first.modRevision === other.modRevision;
-    if (first === undefined || (first.value === other.value && sameRevision)) continue;
-    const explanation =
-      `in the end replica ${first.replica} holds ${word(first)} under ${shown(key)}, ` +
-      `but replica ${other.replica} ${word(other)}`;
-    findings.add('replicas-differ', key, [], explanation);
-  }
-}
-
-function word(read: FinalRead): string {
-  return read.modRevision === undefined
-    ? shown(read.value)
-    : `${shown(read.value)} (revision ${read.modRevision})`;
 }

@@ -6,21 +6,19 @@
  * - No two mutations have the same revision.
  * - A read at a revision finds what was written with it. A value that was written once has the revision that
  *   its writer was told.
- *
- * compared.ts checks the revisions that transactions compared.
+ * - A transaction that took revision 7 and found a key at revision 3 says that nobody wrote the key in between.
  */
-import { checkCompared } from './compared.js';
+import { type Reading, readingsOf, soleWriters, type Write, writesByKey, writesOf } from './facts.js';
 import { Findings } from './finding.js';
-import { integerOf } from '../group/transition.js';
-import type { Action, ActionResult, EntryRead, History, Operation, Value } from '../history/operation.js';
-import { shown } from '../history/text.js';
-import { branchesOf } from '../history/transactions.js';
+import { hasChanged, takenRevision } from '../history/actions.js';
+import type { Answer, History, Operation } from '../history/operation.js';
+import { integerOf, shown } from '../history/text.js';
 import { nameOperation } from '../history/wording.js';
-import { takenRevision, writtenBy } from '../history/written.js';
+import { at, countWhile, obtain, sortedBy } from '../lists.js';
 
-/** The revisions that one operation was told. */
+/** A revision that an operation was told. */
 interface Sighting {
-  readonly operation: number;
+  readonly index: number;
   readonly start: number;
   readonly end: number;
   readonly revision: number;
@@ -32,216 +30,119 @@ interface Sighting {
 
 export function checkRevisions(history: History): Findings {
   const findings = new Findings();
-  const sightings = history.operations.flatMap(sightingsOf);
-  checkOrder(history, sightings, findings);
-  checkShared(history, sightings, findings);
-  checkReads(history, findings);
-  checkCompared(history, findings);
+  const { operations } = history;
+  const name = (index: number) => nameOperation(history, index);
+  const readings = readingsOf(history).filter((reading): reading is Reading & { modRevision: number } => {
+    return reading.index >= 0 && reading.modRevision !== undefined;
+  });
+  const ofMutations: Sighting[] = [];
+  operations.forEach((operation: Operation & Answer, index) => {
+    const { outcome, start, end, revision } = operation;
+    if (outcome !== 'ok' || end === null || revision === undefined) return;
+    ofMutations.push({ index, start, end, revision, key: null, took: hasChanged(operation) });
+  });
+  if (ofMutations.length + readings.length === 0) return findings;
+  const writes = writesByKey(history);
+  /** By revision, the first operation that took it. */
+  const takers = new Map<number, number>();
+
+  /** Goes through time with the highest revision of the operations that were over, by key. Null: the store. */
+  function checkOrder(): void {
+    const ofReads = readings.map(({ index, start, end, modRevision, key }) => {
+      return { index, start, end, revision: modRevision, key, took: false };
+    });
+    const sightings = sortedBy([...ofMutations, ...ofReads], ({ index }) => index);
+    const byEnd = sortedBy(sightings, ({ end }) => end);
+    const highest = new Map<string | null, Sighting>();
+    let ended = 0;
+    for (const { index, start, revision, key, took } of sortedBy(sightings, ({ start }) => start)) {
+      for (let over = byEnd[ended]; over !== undefined && over.end < start; over = byEnd[++ended]) {
+        const written = over.took ? writesOf(at(operations, over.index), over.index) : [];
+        for (const about of [{ key: null }, over, ...written]) {
+          if (over.revision > (highest.get(about.key)?.revision ?? -Infinity)) highest.set(about.key, over);
+        }
+      }
+      const before = highest.get(key);
+      if (before === undefined || revision > before.revision) continue;
+      // Two operations that took the same revision are reported by checkShared.
+      if (revision === before.revision && (!took || before.took)) continue;
+      const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, over before it began, has ${before.revision}`;
+      findings.add('revision-went-back', key, [before.index, index], explanation);
+    }
+  }
+
+  function checkShared(): void {
+    for (const { index, revision, took } of ofMutations) {
+      const first = took ? obtain(takers, revision, () => index) : index;
+      if (first === index) continue;
+      findings.add(
+        'revision-shared',
+        null,
+        [first, index],
+        `${name(first)} and ${name(index)} both took revision ${revision}`,
+      );
+    }
+  }
+
+  function checkReads(): void {
+    const writerOf = soleWriters(history, writes);
+    const firstReadings = new Map<string, Reading>();
+    for (const reading of readings) {
+      const { key, value, modRevision, index } = reading;
+      const tell = (other: number, what: string) => {
+        findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
+      };
+      const [taker, writer] = [takers.get(modRevision), writerOf(reading)];
+      if (taker !== undefined && !couldLeave(at(operations, taker), reading)) {
+        tell(taker, `${shown(value)} at revision ${modRevision}, which is that of ${name(taker)}`);
+      } else if (writer?.revision !== undefined && writer.revision !== modRevision) {
+        tell(
+          writer.index,
+          `${shown(value)} at revision ${modRevision}, but ${name(writer.index)} was answered ${writer.revision}`,
+        );
+      }
+      const first = obtain(firstReadings, `${modRevision} ${key}`, () => reading);
+      if (first.value === value) continue;
+      tell(
+        first.index,
+        `two values of ${shown(key)} at revision ${modRevision}: ${shown(first.value)} and ${shown(value)}`,
+      );
+    }
+  }
+
+  function checkCompared(): void {
+    const revisionOf = ({ revision = 0 }: Write) => revision;
+    const byRevision = new Map<string, Write[]>();
+    operations.forEach((txn, index) => {
+      const taken = takenRevision(txn);
+      if (txn.op !== 'txn' || !txn.succeeded || taken === undefined) return;
+      for (const compare of txn.compares) {
+        if (compare.target !== 'mod-revision' || compare.comparison !== '=' || compare.number === 0) continue;
+        const ofKey = obtain(byRevision, compare.key, () =>
+          sortedBy(writes.get(compare.key) ?? [], revisionOf),
+        );
+        const between = ofKey[countWhile(ofKey, (write) => revisionOf(write) <= compare.number)];
+        if (between === undefined || revisionOf(between) >= taken) continue;
+        const explanation =
+          `${name(index)} took revision ${taken} and found ${shown(compare.key)} at ${compare.number}, ` +
+          `but ${name(between.index)} wrote it at ${between.revision}`;
+        findings.add('revision-mismatch', compare.key, [between.index, index], explanation);
+      }
+    });
+  }
+
+  checkOrder();
+  checkShared();
+  checkReads();
+  checkCompared();
   return findings;
 }
 
-/** The entries that an operation was told. */
-export function entriesOf(operation: Operation): readonly EntryRead[] {
-  if (operation.outcome !== 'ok') return [];
-  switch (operation.op) {
-    case 'get':
-      return entryOf(operation.key, operation);
-    case 'scan':
-      return operation.entries ?? [];
-    case 'txn':
-      return branchesOf(operation).flatMap(({ actions }) => {
-        return actions.flatMap(({ action, result }) => {
-          return action.op === 'get' ? entryOf(action.key, result) : (result.entries ?? []);
-        });
-      });
-    default:
-      return [];
-  }
-}
-
-function entryOf(key: string, { value, modRevision, version }: ActionResult): EntryRead[] {
-  if (typeof value !== 'string') return [];
-  return [
-    {
-      key,
-      value,
-      ...(modRevision === undefined ? {} : { modRevision }),
-      ...(version === undefined ? {} : { version }),
-    },
-  ];
-}
-
-function sightingsOf(operation: Operation, index: number): Sighting[] {
-  if (operation.outcome !== 'ok' || operation.end === null) return [];
-  const { start, end } = operation;
-  const sightings: Sighting[] = [];
-  if ('revision' in operation && operation.revision !== undefined) {
-    const took = takenRevision(operation) !== undefined;
-    sightings.push({ operation: index, start, end, revision: operation.revision, key: null, took });
-  }
-  for (const { key, modRevision } of entriesOf(operation)) {
-    if (modRevision === undefined) continue;
-    sightings.push({ operation: index, start, end, revision: modRevision, key, took: false });
-  }
-  return sightings;
-}
-
-/**
- * Goes through time with the highest revision of the operations that were over, for the store and for each
- * key.
- */
-function checkOrder(history: History, sightings: readonly Sighting[], findings: Findings): void {
-  const byStart = [...sightings].sort((a, b) => a.start - b.start);
-  const byEnd = [...sightings].sort((a, b) => a.end - b.end);
-  let highest: Sighting | undefined;
-  const highestOfKey = new Map<string, Sighting>();
-  const noteOver = (over: Sighting): void => {
-    if (highest === undefined || over.revision > highest.revision) highest = over;
-    for (const key of keysOf(history, over)) {
-      const known = highestOfKey.get(key);
-      if (known === undefined || over.revision > known.revision) highestOfKey.set(key, over);
-    }
-  };
-  let ended = 0;
-  for (const sighting of byStart) {
-    for (let over = byEnd[ended]; over !== undefined && over.end < sighting.start; over = byEnd[++ended]) {
-      noteOver(over);
-    }
-    const before = sighting.key === null ? highest : highestOfKey.get(sighting.key);
-    if (before === undefined) continue;
-    const fits = sighting.took ? sighting.revision > before.revision : sighting.revision >= before.revision;
-    // Two operations that took the same revision are reported by checkShared.
-    if (fits || (sighting.took && before.took && sighting.revision === before.revision)) continue;
-    const explanation =
-      `${describe(history, sighting)} has revision ${sighting.revision}, ` +
-      `but ${describe(history, before)}, over before it began, has ${before.revision}`;
-    findings.add('revision-went-back', sighting.key, [before.operation, sighting.operation], explanation);
-  }
-}
-
-/** The keys whose last write cannot be older than this revision. */
-function keysOf(history: History, { key, took, operation }: Sighting): readonly string[] {
-  if (key !== null) return [key];
-  const told = history.operations[operation];
-  return took && told !== undefined ? writtenBy(told).map((written) => written.key) : [];
-}
-
-function checkShared(history: History, sightings: readonly Sighting[], findings: Findings): void {
-  const takers = new Map<number, Sighting>();
-  for (const sighting of sightings) {
-    if (!sighting.took) continue;
-    const other = takers.get(sighting.revision);
-    takers.set(sighting.revision, other ?? sighting);
-    if (other === undefined) continue;
-    const explanation = `${describe(history, other)} and ${describe(history, sighting)} both took revision ${sighting.revision}`;
-    findings.add('revision-shared', null, [other.operation, sighting.operation], explanation);
-  }
-}
-
-function checkReads(history: History, findings: Findings): void {
-  const told = new Map<number, number>();
-  const writers = soleWriters(history);
-  history.operations.forEach((operation, index) => {
-    const revision = takenRevision(operation);
-    if (revision !== undefined && !told.has(revision)) told.set(revision, index);
-  });
-  const firstReads = new Map<string, { value: string; operation: number }>();
-  history.operations.forEach((operation, index) => {
-    for (const { key, value, modRevision } of entriesOf(operation)) {
-      if (modRevision === undefined) continue;
-      const problem = mismatch(history, writers, told.get(modRevision), key, value, modRevision);
-      const read = nameOperation(operation, index);
-      if (problem !== undefined) {
-        findings.add('revision-mismatch', key, [problem.writer, index], `${read}: ${problem.what}`);
-      }
-      const name = `${modRevision} ${key}`;
-      const first = firstReads.get(name);
-      if (first === undefined) firstReads.set(name, { value, operation: index });
-      else if (first.value !== value) {
-        const what = `two values of ${shown(key)} at revision ${modRevision}: ${shown(first.value)} and ${shown(value)}`;
-        findings.add('revision-mismatch', key, [first.operation, index], `${read}: ${what}`);
-      }
-    }
-  });
-}
-
-function mismatch(
-  history: History,
-  writers: ReadonlyMap<string, number | null>,
-  teller: number | undefined,
-  key: string,
-  value: string,
-  modRevision: number,
-): { writer: number; what: string } | undefined {
-  const told = teller === undefined ? undefined : history.operations[teller];
-  if (told !== undefined && teller !== undefined && !couldLeave(told, key, value)) {
-    return {
-      writer: teller,
-      what: `${shown(value)} at revision ${modRevision}, which is that of ${nameOperation(told, teller)}`,
-    };
-  }
-  const writer = writers.get(nameOfValue(key, value)) ?? undefined;
-  const wrote = writer === undefined ? undefined : history.operations[writer];
-  const answered = wrote === undefined ? undefined : takenRevision(wrote);
-  if (wrote === undefined || writer === undefined || answered === undefined || answered === modRevision) {
-    return undefined;
-  }
-  return {
-    writer,
-    what: `${shown(value)} at revision ${modRevision}, but ${nameOperation(wrote, writer)} was answered ${answered}`,
-  };
-}
-
-/** True when `key` may hold `value` right after `operation`. */
-function couldLeave(operation: Operation, key: string, value: string): boolean {
-  return writtenBy(operation).some((written) => {
-    if (written.key !== key) return false;
+/** True when the key may hold the value right after `operation`. */
+function couldLeave(operation: Operation, { key, value }: Reading): boolean {
+  return writesOf(operation, 0).some((write) => {
+    if (write.key !== key) return false;
     if (operation.op === 'append') return value.endsWith(operation.value);
-    return written.value === undefined ? integerOf(value) !== undefined : written.value === value;
+    return write.value === undefined ? integerOf(value) !== undefined : write.value === value;
   });
-}
-
-/**
- * Maps each value that a key was given, named by `nameOfValue`, to the index of the only operation that can
- * have written it, or to null if there are several. A value that keys begin with is left out.
- */
-export function soleWriters(history: History): Map<string, number | null> {
-  const writers = new Map<string, number | null>();
-  /** Keys whose values depend on what was there before. */
-  const computed = new Set<string>();
-  history.operations.forEach((operation, index) => {
-    for (const { key, value } of writtenBy(operation)) {
-      if (isComputed(operation, value)) computed.add(key);
-      if (typeof value !== 'string' || value === (history.initial ?? null)) continue;
-      const name = nameOfValue(key, value);
-      const other = writers.get(name);
-      writers.set(name, other === undefined || other === index ? index : null);
-    }
-  });
-  if (computed.size === 0) return writers;
-  return new Map([...writers].filter(([name]) => !computed.has(keyOfName(name))));
-}
-
-function isComputed(operation: Operation, value: Value | undefined): boolean {
-  const adds = operation.op === 'txn' && [...operation.success, ...operation.failure].some(isAddition);
-  return value === undefined || operation.op === 'add' || adds;
-}
-
-function isAddition({ op }: Action): boolean {
-  return op === 'add';
-}
-
-/** Joins a key and a value into one unambiguous string. */
-export function nameOfValue(key: string, value: string): string {
-  return `${key.length} ${key}${value}`;
-}
-
-function keyOfName(name: string): string {
-  const space = name.indexOf(' ');
-  return name.slice(space + 1, space + 1 + Number(name.slice(0, space)));
-}
-
-function describe(history: History, sighting: Sighting): string {
-  const operation = history.operations[sighting.operation];
-  return operation === undefined ? 'an operation' : nameOperation(operation, sighting.operation);
 }

@@ -2,8 +2,10 @@
  * Reads the part of EDN that histories use: maps, vectors, lists, strings, numbers, keywords, symbols, nil,
  * true, false, comments and commas. A keyword becomes its name with the colon.
  */
+import { malformed } from '../history/operation.js';
 
-export type Edn = string | boolean | null | readonly Edn[] | ReadonlyMap<Edn, Edn> | EdnString | EdnNumber;
+/** Keywords, symbols, true and false are their text. */
+export type Edn = string | null | readonly Edn[] | Map<Edn, Edn> | EdnString | EdnNumber;
 
 /** A string, as distinct from a keyword or symbol. */
 export class EdnString {
@@ -14,8 +16,6 @@ export class EdnString {
 export class EdnNumber {
   constructor(readonly text: string) {}
 }
-
-export class EdnError extends Error {}
 
 const NESTING_MAX = 20;
 const ESCAPES: Readonly<Record<string, string>> = {
@@ -33,12 +33,12 @@ const NUMBER = /^[+-]?\d+(\.\d+)?N?$/;
 
 /**
  * Parses a text that holds exactly one value.
- * @throws EdnError
+ * @throws HistoryError
  */
 export function parseEdn(text: string): Edn {
   const reader = new Reader(text);
   const value = reader.value(reader.token(), 0);
-  if (reader.token() !== undefined) throw new EdnError('more than one value');
+  if (reader.token() !== undefined) throw malformed('more than one value');
   return value;
 }
 
@@ -62,19 +62,18 @@ class Reader {
       if (character === '"') return this.text.slice(start, ++this.offset);
       if (character === '\\') this.offset++;
     }
-    throw new EdnError('a string does not end');
+    throw malformed('a string does not end');
   }
 
   value(token: string | undefined, depth: number): Edn {
-    if (token === undefined) throw new EdnError('it ends too early');
-    if (depth > NESTING_MAX) throw new EdnError('nested too deeply');
+    if (token === undefined) throw malformed('it ends too early');
+    if (depth > NESTING_MAX) throw malformed('nested too deeply');
     if (token === '{') return mapOf(this.sequence('}', depth));
     if (token === '[') return this.sequence(']', depth);
     if (token === '(') return this.sequence(')', depth);
-    if (token === ']' || token === '}' || token === ')') throw new EdnError(`unexpected ${token}`);
+    if (']})'.includes(token)) throw malformed(`unexpected ${token}`);
     if (token.startsWith('"')) return new EdnString(unescape(token.slice(1, -1)));
     if (token === 'nil') return null;
-    if (token === 'true' || token === 'false') return token === 'true';
     return NUMBER.test(token) ? new EdnNumber(canonical(token)) : token;
   }
 
@@ -86,8 +85,8 @@ class Reader {
   }
 }
 
-function mapOf(items: readonly Edn[]): ReadonlyMap<Edn, Edn> {
-  if (items.length % 2 === 1) throw new EdnError('a map with a key that has no value');
+function mapOf(items: readonly Edn[]): Edn {
+  if (items.length % 2 === 1) throw malformed('a map with a key that has no value');
   const map = new Map<Edn, Edn>();
   for (let i = 0; i < items.length; i += 2) map.set(items[i] ?? null, items[i + 1] ?? null);
   return map;
@@ -107,7 +106,7 @@ function unescape(text: string): string {
   return text.replace(/\\(u[0-9a-fA-F]{4}|.)/g, (_, escape: string) => {
     if (escape.length > 1) return String.fromCharCode(Number.parseInt(escape.slice(1), 16));
     const character = ESCAPES[escape];
-    if (character === undefined) throw new EdnError(`unknown escape \\${escape}`);
+    if (character === undefined) throw malformed(`unknown escape \\${escape}`);
     return character;
   });
 }

@@ -1,20 +1,36 @@
 /**
- * Parses lines of the two foreign formats into events. One is the log of Jepsen's etcd test, with a single
- * register that begins as nil. The other has EDN maps, with many keys that begin as empty strings, as in the
- * histories of porcupine's key-value test; nil means the same there.
+ * Reads the two foreign formats. One is the log of Jepsen's etcd test, with a single register that begins as
+ * nil. The other has EDN maps, with many keys that begin as empty strings, as in the histories of porcupine's
+ * key-value test; nil means the same there.
+ *
+ * Both have one event on each line: the begin of an operation, and later its end. The line number serves as
+ * the time. An operation that never ends, or ends with `info`, has an unknown outcome.
  */
-import { type Edn, EdnError, EdnNumber, EdnString, parseEdn } from './edn.js';
-import type { Event } from './events.js';
-import { HistoryError, type Value } from '../history/operation.js';
+import { type Edn, EdnNumber, EdnString, parseEdn } from './edn.js';
+import { type History, malformed, type Operation, type Outcome, type Value } from '../history/operation.js';
+
+interface Event {
+  readonly process: string;
+  readonly type: 'invoke' | Outcome;
+  readonly f: 'get' | 'put' | 'append' | 'delete' | 'cas';
+  readonly key: string;
+  /** The value that was read, or is to be written or appended. For cas, the new value. */
+  readonly value?: Value;
+  /** The value that a cas expects. */
+  readonly expected?: Value;
+  /** True for a cas whose comparison did not hold. It did take place. */
+  readonly failedComparison?: boolean;
+  readonly error?: string;
+}
 
 const LINE = /jepsen\.util - (\S+)\s+(:\S+)\s+(:\S+)\s+(.*?)\s*$/;
-const TYPES: ReadonlyMap<unknown, Event['type']> = new Map<string, Event['type']>([
+const TYPES = new Map<unknown, Event['type']>([
   [':invoke', 'invoke'],
   [':ok', 'ok'],
   [':fail', 'fail'],
-  [':info', 'info'],
+  [':info', 'unknown'],
 ]);
-const FUNCTIONS: ReadonlyMap<unknown, Event['f']> = new Map<string, Event['f']>([
+const FUNCTIONS = new Map<unknown, Event['f']>([
   [':read', 'get'],
   [':get', 'get'],
   [':write', 'put'],
@@ -25,94 +41,117 @@ const FUNCTIONS: ReadonlyMap<unknown, Event['f']> = new Map<string, Event['f']>(
 ]);
 
 /** The key in histories of a single register. */
-export const REGISTER = 'register';
+const REGISTER = 'register';
 
-/**
- * Parses a line of Jepsen's log. Returns undefined for an action of the nemesis.
- * @throws HistoryError
- */
-export function parseJepsenLine(text: string, line: number): Event | undefined {
-  const [, process = '', typeName = '', functionName = '', argument = ''] = LINE.exec(text) ?? [];
+/** Parses a line of Jepsen's log. Returns undefined for an action of the nemesis. */
+export function parseJepsenLine(text: string): Event | undefined {
+  const [, process = '', typeName, functionName, argument = ''] = LINE.exec(text) ?? [];
   if (process === ':nemesis') return undefined;
   const type = TYPES.get(typeName);
   const f = FUNCTIONS.get(functionName);
   if (type === undefined || f === undefined || !/^\d+$/.test(process)) {
-    throw malformed(line, 'not a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
+    throw malformed('not a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
   }
-  const value = readEdn(argument, line);
+  const value = parseEdn(argument);
   // A cas that fails with its values did take place. Any other failure or timeout has a reason there instead
   // of values.
   const failedComparison = type === 'fail' && f === 'cas' && Array.isArray(value);
-  if (type === 'info' || (type === 'fail' && !failedComparison)) {
-    return {
-      process,
-      type,
-      f,
-      key: REGISTER,
-      value: null,
-      expected: null,
-      failedComparison,
-      error: argument,
+  const event = { process, type: failedComparison ? 'ok' : type, f, key: REGISTER, failedComparison };
+  return { ...event, ...(valuesOf(event.type, f, value) ?? { error: argument }) };
+}
+
+/** Parses a line with an EDN map. Returns undefined for an action of the nemesis. */
+export function parseEdnLine(text: string): Event | undefined {
+  const map = parseEdn(text);
+  if (!(map instanceof Map)) throw malformed('not a map {:process …, :type …, :f …, :value …}');
+  const process = map.get(':process');
+  if (process === ':nemesis') return undefined;
+  const type = TYPES.get(map.get(':type'));
+  const f = FUNCTIONS.get(map.get(':f'));
+  if (!(process instanceof EdnNumber)) throw malformed(':process is not a number');
+  if (type === undefined) throw malformed(':type is not one of :invoke :ok :fail :info');
+  if (f === undefined) throw malformed(':f is not one of :read :get :write :put :append :delete :cas');
+  const values = valuesOf(type, f, map.get(':value'));
+  const key = map.has(':key') ? (textOf(map.get(':key')) ?? '') : REGISTER;
+  return { process: process.text, type, f, key, ...values };
+}
+
+/** The values of an event. Undefined for a failure or a timeout, which have none. */
+function valuesOf(
+  type: Event['type'],
+  f: Event['f'],
+  value?: Edn,
+): Pick<Event, 'value' | 'expected'> | undefined {
+  if (type === 'fail' || type === 'unknown') return undefined;
+  if (f !== 'cas') return { value: textOf(value) };
+  if (!Array.isArray(value) || value.length !== 2) throw malformed('the value of a cas is not [from to]');
+  return { value: textOf(value[1]), expected: textOf(value[0]) };
+}
+
+function textOf(value: Edn = null): Value {
+  if (value === null || typeof value === 'string') return value;
+  if (value instanceof EdnString || value instanceof EdnNumber) return value.text;
+  throw malformed('a key or value is neither a string nor a number nor nil');
+}
+
+/** Pairs the begin of each operation with its end. */
+export class EventsReader {
+  private readonly operations: Operation[] = [];
+  /** The operation under way of each process, and its index in `operations`. */
+  private readonly underWay = new Map<string, { event: Event; index: number; line: number }>();
+
+  /** `initial` is what a key holds before it is written. A nil in the history means the same. */
+  constructor(
+    private readonly parse: (text: string) => Event | undefined,
+    private readonly initial: Value,
+  ) {}
+
+  get history(): History {
+    return { operations: this.operations, initial: this.initial };
+  }
+
+  /** @throws HistoryError, without the number of the line */
+  add(text: string, line: number): void {
+    const event = this.parse(text);
+    if (event === undefined) return;
+    const { process, type, f, key, error } = event;
+    if (type === 'invoke') {
+      // A process that begins a new operation has given up the one under way.
+      this.underWay.set(process, { event, index: this.operations.length, line });
+      this.operations.push({
+        client: process,
+        start: line,
+        end: null,
+        outcome: 'unknown',
+        line,
+        ...this.callOf(event),
+      });
+      return;
+    }
+    const begun = this.underWay.get(process);
+    if (begun?.event.f !== f || begun.event.key !== key) {
+      throw malformed(`process ${process} ends a ${f} that it did not begin`);
+    }
+    this.underWay.delete(process);
+    this.operations[begun.index] = {
+      client: process,
+      start: begun.line,
+      end: line,
+      outcome: type,
+      line: begun.line,
+      ...(error !== undefined && { error }),
+      ...this.callOf(begun.event, type === 'ok' ? event : undefined),
     };
   }
-  return { process, type, f, key: REGISTER, ...valuesOf(f, value, line), failedComparison };
-}
 
-/**
- * Parses a line with an EDN map. Returns undefined for an action of the nemesis.
- * @throws HistoryError
- */
-export function parseEdnLine(text: string, line: number): Event | undefined {
-  const map = readEdn(text, line);
-  if (!(map instanceof Map)) throw malformed(line, 'not a map {:process …, :type …, :f …, :value …}');
-  const get = (name: string): Edn | undefined => map.get(name) as Edn | undefined;
-  const process = get(':process');
-  if (process === ':nemesis') return undefined;
-  const type = TYPES.get(get(':type') ?? null);
-  const f = FUNCTIONS.get(get(':f') ?? null);
-  if (!(process instanceof EdnNumber)) throw malformed(line, ':process is not a number');
-  if (type === undefined) throw malformed(line, ':type is not one of :invoke :ok :fail :info');
-  if (f === undefined) throw malformed(line, ':f is not one of :read :get :write :put :append :delete :cas');
-  const key = get(':key');
-  const values =
-    type === 'info' || type === 'fail'
-      ? { value: null, expected: null }
-      : valuesOf(f, get(':value') ?? null, line);
-  return {
-    process: process.text,
-    type,
-    f,
-    key: key === undefined ? REGISTER : (textOf(key, line) ?? ''),
-    ...values,
-    failedComparison: false,
-  };
-}
-
-function readEdn(text: string, line: number): Edn {
-  try {
-    return parseEdn(text);
-  } catch (error) {
-    if (error instanceof EdnError) throw malformed(line, error.message);
-    throw error;
+  /** What was asked, and what was answered if there is an `answer`. */
+  private callOf({ f, key, ...asked }: Event, answer?: Event) {
+    const value = asked.value ?? this.initial;
+    if (f === 'get') return { op: f, key, ...(answer && { value: answer.value ?? this.initial }) };
+    if (f === 'append') return { op: f, key, value: value ?? '' };
+    if (f !== 'cas')
+      return value === null ? ({ op: 'delete', key } as const) : ({ op: 'put', key, value } as const);
+    const expected = asked.expected ?? this.initial;
+    return { op: f, key, expected, value, ...(answer && { swapped: !answer.failedComparison }) };
   }
-}
-
-function valuesOf(f: Event['f'], value: Edn, line: number): { value: Value; expected: Value } {
-  if (f !== 'cas') return { value: textOf(value, line), expected: null };
-  if (!Array.isArray(value) || value.length !== 2)
-    throw malformed(line, 'the value of a cas is not [from to]');
-  const [from, to] = value as readonly Edn[];
-  return { value: textOf(to ?? null, line), expected: textOf(from ?? null, line) };
-}
-
-function textOf(value: Edn, line: number): Value {
-  if (value === null) return null;
-  if (value instanceof EdnString || value instanceof EdnNumber) return value.text;
-  if (typeof value === 'object')
-    throw malformed(line, 'a key or value is neither a string nor a number nor nil');
-  return String(value);
-}
-
-function malformed(line: number, what: string): HistoryError {
-  return new HistoryError('HISTORY_MALFORMED', what, line);
 }

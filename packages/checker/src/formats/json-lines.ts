@@ -2,36 +2,24 @@
  * The checker's own format (CHECKER.md): one JSON object on each line, for an operation, a final read,
  * or a header about the whole history, which comes first. Reads and writes lines but opens no files.
  */
-import { FieldReader, type Fields, malformed, whole } from './fields.js';
 import {
-  type Action,
-  type ActionResult,
-  type Compare,
-  type Comparison,
-  type EntryRead,
+  type Call,
   type FinalRead,
+  type History,
+  malformed,
   missingField,
   type Operation,
   type Value,
 } from '../history/operation.js';
-import { bytesOf, isRaw } from '../history/text.js';
-
-export type HistoryLine =
-  | { readonly type: 'operation'; readonly operation: Operation }
-  | { readonly type: 'final'; readonly final: FinalRead }
-  | { readonly type: 'header'; readonly initial: Value; readonly baseRevision: number | undefined };
-
-const COMPARISONS: readonly Comparison[] = ['=', '!=', '<', '>'];
+import { bytesOf, integerOf, isPlain, isRaw, textOf } from '../history/text.js';
 
 /** Formats an operation as a line of JSON, without the line end. */
 export function formatOperation(operation: Operation): string {
-  const { line: _, ...fields } = operation;
-  return JSON.stringify(encoded(fields));
+  return JSON.stringify(encoded({ ...operation, line: undefined }));
 }
 
 export function formatFinal(final: FinalRead): string {
-  const { line: _, ...fields } = final;
-  return JSON.stringify(encoded({ op: 'final', ...fields }));
+  return JSON.stringify(encoded({ op: 'final', ...final, line: undefined }));
 }
 
 /**
@@ -44,219 +32,204 @@ export function formatHeader(header: { initial?: Value; baseRevision?: number })
 /** Returns the fields as JSON has them. Strings that stand for other bytes than UTF-8 become base64. */
 export function encoded(fields: object): object {
   const entries = Object.entries(fields).map(([name, value]: [string, unknown]): [string, unknown] => {
-    if (Array.isArray(value)) return [name, value.map((each: object) => encoded(each))];
+    if (Array.isArray(value)) return [name, value.map(encoded)];
     if (typeof value !== 'string' || !isRaw(value)) return [name, value];
     return [`${name}Base64`, bytesOf(value).toString('base64')];
   });
   return Object.fromEntries(entries);
 }
 
-/**
- * Parses a line.
- * @throws HistoryError with the line's number
- */
-export function parseJsonLine(text: string, line: number): HistoryLine {
-  let value: unknown;
-  try {
-    value = JSON.parse(text);
-  } catch {
-    throw malformed(line, 'not JSON');
-  }
-  if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw malformed(line, 'not a JSON object');
-  return readLine(new FieldReader(value as Fields, line));
-}
+export class JsonLinesReader {
+  private readonly operations: Operation[] = [];
+  private readonly finals: FinalRead[] = [];
+  private header: object | undefined;
 
-function readLine(from: FieldReader): HistoryLine {
-  const op = from.fields['op'];
-  if (op === 'history') {
-    return {
-      type: 'header',
-      initial: from.value('initial') ?? null,
-      baseRevision: from.count('baseRevision'),
-    };
+  get history(): History {
+    return { operations: this.operations, finals: this.finals, initial: null, ...this.header };
   }
-  if (op === 'final') return { type: 'final', final: readFinal(from) };
-  const operation = readOperation(from, op);
-  const missing = missingField(operation);
-  if (missing !== undefined) throw malformed(from.line, `"${missing}" is missing`);
-  return { type: 'operation', operation };
-}
 
-function readOperation(from: FieldReader, op: unknown): Operation {
-  const common = readCommon(from);
-  const revision = () => from.count('revision');
-  switch (op) {
-    case 'get':
-      return whole({ ...common, op, key: from.text('key'), ...readFound(from) });
-    case 'put':
-    case 'append':
-      return whole({
-        ...common,
-        op,
-        key: from.text('key'),
-        value: from.text('value'),
-        revision: revision(),
-      });
-    case 'delete':
-      return whole({
-        ...common,
-        op,
-        key: from.text('key'),
-        deleted: from.count('deleted'),
-        revision: revision(),
-      });
-    case 'cas':
-      return whole({
-        ...common,
-        op,
-        key: from.text('key'),
-        expected: from.needed('expected'),
-        value: from.needed('value'),
-        swapped: from.flag('swapped'),
-        revision: revision(),
-      });
-    case 'scan':
-      return whole({
-        ...common,
-        op,
-        prefix: from.text('prefix'),
-        limit: from.count('limit'),
-        entries: readEntries(from),
-      });
-    case 'delete-prefix':
-      return whole({
-        ...common,
-        op,
-        prefix: from.text('prefix'),
-        deleted: from.count('deleted'),
-        revision: revision(),
-      });
-    case 'add':
-      return whole({
-        ...common,
-        op,
-        key: from.text('key'),
-        delta: from.decimal('delta'),
-        value: from.value('value'),
-        revision: revision(),
-      });
-    case 'txn':
-      return readTxn(from, common, op);
-    default:
-      throw malformed(from.line, `"op" is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
+  /** @throws HistoryError, without the number of the line */
+  add(text: string, line: number): void {
+    let from: unknown;
+    try {
+      from = JSON.parse(text);
+    } catch {
+      throw malformed('not JSON');
+    }
+    if (!isObject(from)) throw malformed('not a JSON object');
+    if (from['op'] === 'final') this.finals.push({ ...read(from, FINAL), line } as FinalRead);
+    else if (from['op'] !== 'history') this.operations.push(readOperation(from, line));
+    else {
+      const isFirst = this.header === undefined && this.operations.length + this.finals.length === 0;
+      this.header = read(from, { initial: value, baseRevision: count });
+      if (!isFirst) throw malformed('a "history" line is not the first');
+    }
   }
 }
 
-function readCommon(from: FieldReader) {
-  const outcome = from.fields['outcome'];
-  if (outcome !== 'ok' && outcome !== 'fail' && outcome !== 'unknown') {
-    throw malformed(from.line, '"outcome" is not one of ok, fail, unknown');
+type Fields = Readonly<Record<string, unknown>>;
+/** Reads one field as the type that it must have. Undefined: it is left out. */
+type Field = (from: Fields, name: string) => unknown;
+/** The fields of an object, in the order in which they are read and kept. */
+type Shape = Readonly<Record<string, Field>>;
+
+function read(from: Fields, shape: Shape, into: Record<string, unknown> = {}): object {
+  for (const name in shape) {
+    const field = shape[name]?.(from, name);
+    if (field !== undefined) into[name] = field;
   }
-  const start = from.time('start');
-  const end = from.fields['end'] === undefined || from.fields['end'] === null ? null : from.time('end');
-  if (end !== null && end < start) throw malformed(from.line, '"end" is before "start"');
-  const client = from.fields['client'];
-  if (typeof client !== 'string' && typeof client !== 'number') {
-    throw malformed(from.line, '"client" is neither a string nor a number');
-  }
-  const error = from.fields['error'];
-  return {
-    client: String(client),
-    start,
-    end,
-    outcome,
-    error: typeof error === 'string' ? error : undefined,
-    line: from.line,
-  } as const;
+  return into;
 }
 
-/** Reads the fields that a get or an entry has. */
-function readFound(from: FieldReader) {
-  return {
-    value: from.value('value'),
-    modRevision: from.count('modRevision'),
-    version: from.count('version'),
+function isObject(value: unknown): value is Fields {
+  return typeof value === 'object' && value !== null && !Array.isArray(value);
+}
+
+function refuse(name: string, what: string): never {
+  throw malformed(`"${name}" ${what}`);
+}
+
+/** A field that is taken as it is, if it `fits`. */
+function checked(fits: (field: unknown) => boolean, otherwise: string): Field {
+  return (from, name) => (fits(from[name]) ? from[name] : refuse(name, otherwise));
+}
+
+function needed(field: Field): Field {
+  return (from, name) => {
+    const found = field(from, name);
+    return found === undefined ? refuse(name, 'is missing') : found;
   };
 }
 
-function readFinal(from: FieldReader): FinalRead {
-  const replica = from.fields['replica'];
-  if (typeof replica !== 'string' && typeof replica !== 'number') {
-    throw malformed(from.line, '"replica" is neither a string nor a number');
+function choice(...choices: unknown[]): Field {
+  return checked((field) => choices.includes(field), `is not one of ${choices.join(' ')}`);
+}
+
+/** An array of objects, each of the shape that `shapeOf` gives for it. `absent` stands in if there is none. */
+function list(what: string, shapeOf: (each: Fields) => Shape, absent?: readonly never[]): Field {
+  return (from, name) => {
+    const items = from[name];
+    if (items === undefined) return absent;
+    if (!Array.isArray(items)) refuse(name, 'is not an array');
+    return items.map((each: unknown) => {
+      if (!isObject(each)) throw malformed(`${what} is not an object`);
+      return read(each, shapeOf(each));
+    });
+  };
+}
+
+/** A string, null, or bytes in a field whose name ends in Base64. */
+const value: Field = (from, name) => {
+  const base64Name = `${name}Base64`;
+  const [field, base64] = [from[name], from[base64Name]];
+  if (base64 !== undefined) {
+    if (typeof base64 !== 'string') refuse(base64Name, 'is not a string');
+    const bytes = Buffer.from(base64, 'base64');
+    return bytes.toString('base64') === base64 ? textOf(bytes) : refuse(base64Name, 'is not base64');
   }
-  return whole({
-    ...readFound(from),
-    replica: String(replica),
-    key: from.text('key'),
-    value: from.needed('value'),
-    line: from.line,
-  });
-}
+  if (field === undefined || field === null) return field;
+  if (typeof field !== 'string') refuse(name, 'is neither a string nor null');
+  return isPlain(field) ? field : refuse(name, `holds half a surrogate pair; bytes go into "${base64Name}"`);
+};
+const valueOrNull = needed(value);
+const text: Field = (from, name) => valueOrNull(from, name) ?? refuse(name, 'is null');
+const time = checked(Number.isFinite, 'is not a number');
+const flag = checked(
+  (field) => field === undefined || typeof field === 'boolean',
+  'is neither true nor false',
+);
+const count = checked(
+  (field) => field === undefined || (Number.isSafeInteger(field) && Number(field) >= 0),
+  'is not a whole number',
+);
 
-function readEntries(from: FieldReader): EntryRead[] | undefined {
-  return from.list('entries', 'an entry', (entry) => {
-    return whole({ ...readFound(entry), key: entry.text('key'), value: entry.text('value') });
-  });
-}
+/** The name of a client or a replica. */
+const who: Field = (from, name) => {
+  const field = from[name];
+  const isName = typeof field === 'string' || typeof field === 'number';
+  return isName ? String(field) : refuse(name, 'is neither a string nor a number');
+};
 
-function readTxn(from: FieldReader, common: ReturnType<typeof readCommon>, op: 'txn'): Operation {
-  const txn = whole({
-    ...common,
+/** An integer of any size: a number, or a string where a number would not be exact. */
+const decimal: Field = (from, name) => {
+  const field = from[name];
+  const isInteger = typeof field === 'string' ? integerOf(field) !== undefined : Number.isSafeInteger(field);
+  return isInteger ? String(field) : refuse(name, 'is neither a whole number nor the text of one');
+};
+
+const FOUND = { value, modRevision: count, version: count };
+const FINAL = { replica: who, key: text, ...FOUND, value: valueOrNull };
+const entries = list('an entry', () => ({ ...FOUND, key: text, value: text }));
+
+const comparison = choice('=', '!=', '<', '>');
+const target = choice('exists', 'value', 'version', 'create-revision', 'mod-revision', 'lease');
+const compares = list(
+  'a compare',
+  (compare) => {
+    if (compare['target'] === 'exists') return { key: text, target, exists: needed(flag) };
+    const operand = compare['target'] === 'value' ? { value: text } : { number: needed(count) };
+    return { key: text, target, comparison, ...operand };
+  },
+  [],
+);
+
+const actionOp = choice('get', 'put', 'delete', 'add', 'scan', 'delete-prefix');
+const actions = list(
+  'an action',
+  (action) => ({ op: actionOp, ...CALLS[actionOp(action, 'op') as Call['op']][0] }),
+  [],
+);
+const results = list('a result', () => ({ ...FOUND, entries, deleted: count }));
+
+/** For each kind of operation, the fields that are asked and those that are answered. */
+const CALLS: Record<Call['op'], readonly [Shape, Shape]> = {
+  get: [{ key: text }, FOUND],
+  put: [{ key: text, value: text }, { revision: count }],
+  append: [{ key: text, value: text }, { revision: count }],
+  delete: [{ key: text }, { deleted: count, revision: count }],
+  cas: [
+    { key: text, expected: valueOrNull, value: valueOrNull },
+    { swapped: flag, revision: count },
+  ],
+  scan: [{ prefix: text, limit: count }, { entries }],
+  'delete-prefix': [{ prefix: text }, { deleted: count, revision: count }],
+  add: [
+    { key: text, delta: decimal },
+    { value, revision: count },
+  ],
+  txn: [
+    { compares, success: actions, failure: actions },
+    { succeeded: flag, results, revision: count },
+  ],
+};
+
+function readOperation(from: Fields, line: number): Operation {
+  const { op, outcome, error } = from;
+  if (outcome !== 'ok' && outcome !== 'fail' && outcome !== 'unknown') {
+    refuse('outcome', 'is not one of ok, fail, unknown');
+  }
+  const start = time(from, 'start');
+  const end = (from['end'] ?? null) === null ? null : time(from, 'end');
+  if (end !== null && Number(end) < Number(start)) refuse('end', 'is before "start"');
+  const common = {
+    client: who(from, 'client'),
+    start,
+    end,
+    outcome,
+    ...(typeof error === 'string' && { error }),
+    line,
     op,
-    compares: from.list('compares', 'a compare', readCompare) ?? [],
-    success: from.list('success', 'an action', readAction) ?? [],
-    failure: from.list('failure', 'an action', readAction) ?? [],
-    succeeded: from.flag('succeeded'),
-    results: from.list('results', 'a result', readResult),
-    revision: from.count('revision'),
-  });
-  const branch = txn.succeeded === false ? txn.failure : txn.success;
-  if (txn.results !== undefined && txn.results.length !== branch.length) {
-    throw malformed(from.line, `"results" has ${txn.results.length} of the ${branch.length} actions`);
+  };
+  if (typeof op !== 'string' || !Object.hasOwn(CALLS, op)) {
+    refuse('op', `is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
   }
-  return txn;
-}
-
-function readCompare(from: FieldReader): Compare {
-  const key = from.text('key');
-  const target = from.choice('target', [
-    'exists',
-    'value',
-    'version',
-    'create-revision',
-    'mod-revision',
-    'lease',
-  ]);
-  if (target === 'exists') {
-    const exists = from.flag('exists');
-    if (exists === undefined) throw malformed(from.line, '"exists" is missing');
-    return { key, target, exists };
+  for (const shape of CALLS[op as Call['op']]) read(from, shape, common);
+  const operation = common as Operation;
+  if (operation.op === 'txn') {
+    const { length } = operation.succeeded === false ? operation.failure : operation.success;
+    const told = operation.results?.length ?? length;
+    if (told !== length) refuse('results', `has ${told} of the ${length} actions`);
   }
-  const comparison = from.choice('comparison', COMPARISONS);
-  if (target === 'value') return { key, target, comparison, value: from.text('value') };
-  const number = from.count('number');
-  if (number === undefined) throw malformed(from.line, '"number" is missing');
-  return { key, target, comparison, number };
-}
-
-function readAction(from: FieldReader): Action {
-  const op = from.choice('op', ['get', 'put', 'delete', 'add', 'scan', 'delete-prefix']);
-  switch (op) {
-    case 'get':
-    case 'delete':
-      return { op, key: from.text('key') };
-    case 'put':
-      return { op, key: from.text('key'), value: from.text('value') };
-    case 'add':
-      return { op, key: from.text('key'), delta: from.decimal('delta') };
-    case 'scan':
-      return whole({ op, prefix: from.text('prefix'), limit: from.count('limit') });
-    case 'delete-prefix':
-      return { op, prefix: from.text('prefix') };
-  }
-}
-
-function readResult(from: FieldReader): ActionResult {
-  return whole({ ...readFound(from), entries: readEntries(from), deleted: from.count('deleted') });
+  const missing = missingField(operation);
+  return missing === undefined ? operation : refuse(missing, 'is missing');
 }

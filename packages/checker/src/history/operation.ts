@@ -123,32 +123,20 @@ interface Common {
   readonly line?: number;
 }
 
-export type GetOperation = Common &
-  Extract<Call, { op: 'get' }> &
-  Pick<Answer, 'value' | 'modRevision' | 'version'>;
-export type PutOperation = Common & Extract<Call, { op: 'put' }> & Pick<Answer, 'revision'>;
-export type DeleteOperation = Common & Extract<Call, { op: 'delete' }> & Pick<Answer, 'deleted' | 'revision'>;
-export type CasOperation = Common & Extract<Call, { op: 'cas' }> & Pick<Answer, 'swapped' | 'revision'>;
-export type AppendOperation = Common & Extract<Call, { op: 'append' }> & Pick<Answer, 'revision'>;
-export type ScanOperation = Common & Extract<Call, { op: 'scan' }> & Pick<Answer, 'entries'>;
-export type DeletePrefixOperation = Common &
-  Extract<Call, { op: 'delete-prefix' }> &
-  Pick<Answer, 'deleted' | 'revision'>;
+/** A call of the kind `Op`, and the fields of the answer that belong to it. */
+type Answered<Op, Told extends keyof Answer> = Common & Extract<Call, { op: Op }> & Pick<Answer, Told>;
 
-export type AddOperation = Common & Extract<Call, { op: 'add' }> & Pick<Answer, 'value' | 'revision'>;
-export type TxnOperation = Common &
-  Extract<Call, { op: 'txn' }> &
-  Pick<Answer, 'succeeded' | 'results' | 'revision'>;
+export type TxnOperation = Answered<'txn', 'succeeded' | 'results' | 'revision'>;
 
 export type Operation =
-  | GetOperation
-  | PutOperation
-  | DeleteOperation
-  | CasOperation
-  | AppendOperation
-  | ScanOperation
-  | DeletePrefixOperation
-  | AddOperation
+  | Answered<'get', 'value' | 'modRevision' | 'version'>
+  | Answered<'put', 'revision'>
+  | Answered<'delete', 'deleted' | 'revision'>
+  | Answered<'cas', 'swapped' | 'revision'>
+  | Answered<'append', 'revision'>
+  | Answered<'scan', 'entries'>
+  | Answered<'delete-prefix', 'deleted' | 'revision'>
+  | Answered<'add', 'value' | 'revision'>
   | TxnOperation;
 
 /** What a replica holds under a key at the end, when every replica has caught up. */
@@ -192,13 +180,32 @@ export class HistoryError extends Error {
   }
 }
 
+/** The field without which an answer says nothing. */
+const NEEDED: Partial<Record<Call['op'], keyof Answer>> = {
+  get: 'value',
+  scan: 'entries',
+  cas: 'swapped',
+  txn: 'succeeded',
+};
+
 /** The name of a field that this operation needs because its outcome is `ok`, and does not have. */
-export function missingField(operation: Operation): string | undefined {
+export function missingField(operation: Operation & Answer): string | undefined {
   if (operation.outcome !== 'ok') return undefined;
   if (operation.end === null) return 'end';
-  if (operation.op === 'get' && operation.value === undefined) return 'value';
-  if (operation.op === 'scan' && operation.entries === undefined) return 'entries';
-  if (operation.op === 'cas' && operation.swapped === undefined) return 'swapped';
-  if (operation.op === 'txn' && operation.succeeded === undefined) return 'succeeded';
-  return undefined;
+  const needed = NEEDED[operation.op];
+  return needed && operation[needed] === undefined ? needed : undefined;
+}
+
+export function malformed(what: string): HistoryError {
+  return new HistoryError('HISTORY_MALFORMED', what);
+}
+
+/** @throws HistoryError when `count` is above `max` */
+export function checkSize(count: number, max: number, what: string, line = 0): void {
+  if (count > max) throw new HistoryError('HISTORY_TOO_LARGE', `more than ${max} ${what}`, line);
+}
+
+/** What every key holds at the beginning. */
+export function initialOf(history: History): Value {
+  return history.initial ?? null;
 }

@@ -8,12 +8,13 @@ import {
   type Call,
   type FinalRead,
   type History,
-  HistoryError,
+  checkSize,
+  malformed,
   missingField,
   type Operation,
   OPERATIONS_MAX,
 } from './operation.js';
-import { nextAbove } from './next-above.js';
+import { nextAbove } from './final-reads.js';
 
 export interface RecorderOptions {
   /** Returns the time, in any unit. It must never go back. */
@@ -29,12 +30,18 @@ export type Completion =
   | ({ readonly outcome: 'ok' } & Answer)
   | { readonly outcome: 'fail' | 'unknown'; readonly error?: string };
 
+interface Begun {
+  readonly client: string;
+  readonly call: Call;
+  readonly start: number;
+}
+
 export class HistoryRecorder {
   private readonly operations: Operation[] = [];
-  private readonly underWay = new Map<number, { client: string; call: Call; start: number }>();
+  private readonly underWay = new Map<number, Begun>();
   private readonly finals: FinalRead[] = [];
   private nextId = 1;
-  private last = Number.NEGATIVE_INFINITY;
+  private last = -Infinity;
 
   constructor(private readonly options: RecorderOptions) {
     const { baseRevision, write } = options;
@@ -46,9 +53,7 @@ export class HistoryRecorder {
    * `complete`.
    */
   invoke(client: string, call: Call): number {
-    if (this.operations.length + this.underWay.size >= OPERATIONS_MAX) {
-      throw new HistoryError('HISTORY_TOO_LARGE', `more than ${OPERATIONS_MAX} operations`);
-    }
+    checkSize(this.size + 1, OPERATIONS_MAX, 'operations');
     const id = this.nextId++;
     this.underWay.set(id, { client, call, start: this.time() });
     return id;
@@ -60,14 +65,13 @@ export class HistoryRecorder {
    */
   complete(id: number, completion: Completion): void {
     const begun = this.underWay.get(id);
-    if (begun === undefined) throw new HistoryError('HISTORY_MALFORMED', `operation ${id} is not under way`);
+    if (begun === undefined) throw malformed(`operation ${id} is not under way`);
     const { client, call, start } = begun;
     // `completion` comes from the caller, so it must not overwrite what was asked: `call` is spread once
     // more, last.
     const operation = { client, ...call, start, end: this.time(), ...completion, ...call } as Operation;
     const missing = missingField(operation);
-    if (missing !== undefined)
-      throw new HistoryError('HISTORY_MALFORMED', `operation ${id} has no ${missing}`);
+    if (missing !== undefined) throw malformed(`operation ${id} has no ${missing}`);
     this.underWay.delete(id);
     this.note(operation);
   }
@@ -80,20 +84,15 @@ export class HistoryRecorder {
 
   /** Ends the recording. Operations under way get an unknown outcome. */
   close(): void {
-    for (const { client, call, start } of this.underWay.values()) {
-      this.note({ client, ...call, start, end: null, outcome: 'unknown' } as Operation);
-    }
+    for (const operation of this.open()) this.note(operation);
     this.underWay.clear();
   }
 
   /** The history so far. Operations under way have an unknown outcome. */
   history(): History {
-    const open = [...this.underWay.values()].map(
-      ({ client, call, start }) => ({ client, ...call, start, end: null, outcome: 'unknown' }) as Operation,
-    );
     const { baseRevision } = this.options;
     return {
-      operations: [...this.operations, ...open],
+      operations: [...this.operations, ...this.open()],
       finals: [...this.finals],
       ...(baseRevision === undefined ? {} : { baseRevision }),
     };
@@ -102,6 +101,12 @@ export class HistoryRecorder {
   /** Number of operations, including those under way. */
   get size(): number {
     return this.operations.length + this.underWay.size;
+  }
+
+  private open(): Operation[] {
+    return [...this.underWay.values()].map(
+      ({ client, call, start }) => ({ client, ...call, start, end: null, outcome: 'unknown' }) as Operation,
+    );
   }
 
   private note(operation: Operation): void {

@@ -65,3 +65,9 @@ function clipped(text: string, charactersMax: number): string {
   const half = Math.floor(charactersMax / 2);
   return `${text.slice(0, half)}…${text.slice(-half)}`;
 }
+
+/** The number that a text represents in its only decimal form, or undefined. An absent value counts as 0. */
+export function integerOf(text: string | null): bigint | undefined {
+  if (text === null) return 0n;
+  return /^(0|-?[1-9][0-9]*)$/.test(text) ? BigInt(text) : undefined;
+}

@@ -1,10 +1,10 @@
 /** Describes operations in words, for people. */
-import type { Action, ActionResult, Compare, EntryRead, Operation, TxnOperation } from './operation.js';
+import type { Compare, EntryRead, History, Operation, TxnOperation } from './operation.js';
 import { shown } from './text.js';
-import { branchesOf } from './transactions.js';
+import { branchesOf, type ToldAction } from './actions.js';
+import { at } from '../lists.js';
 
-const ENTRIES_SHOWN = 4;
-/** Number of compares, and of actions in a branch, that are shown of a transaction. */
+/** Number of entries of a scan, and of compares or actions of a transaction, that are shown. */
 const PARTS_SHOWN = 4;
 const KEYS_SHOWN = 6;
 
@@ -12,7 +12,11 @@ const KEYS_SHOWN = 6;
  * Describes a request and its answer, for example `get "a" -> "1"`. With `key: false` it leaves out the key.
  */
 export function wordOperation(operation: Operation, { key = true } = {}): string {
-  return operation.op === 'txn' ? wordTxn(operation) : wordSingle(operation, key) + answer(operation);
+  const { outcome } = operation;
+  const unanswered = outcome === 'ok' ? undefined : ` -> ${outcome === 'fail' ? 'failed' : outcome}`;
+  if (operation.op !== 'txn')
+    return wordCall(operation, key) + (unanswered ?? wordAnswer({ action: operation, result: operation }));
+  return wordTxn(operation) + (unanswered ?? (operation.succeeded ? ' -> succeeded' : ' -> not succeeded'));
 }
 
 /** Names the keys of a violation, or the first few of them. */
@@ -22,9 +26,14 @@ export function wordKeys(keys: readonly string[]): string {
 }
 
 /** Names an operation in a sentence: what it was, its client, and its line or index. */
-export function nameOperation(operation: Operation, index: number): string {
-  const where = operation.line === undefined ? `operation ${index}` : `line ${operation.line}`;
-  return `${wordOperation(operation)} (client ${operation.client}, ${where})`;
+export function nameOperation(history: History, index: number): string {
+  const operation = at(history.operations, index);
+  return `${wordOperation(operation)} (client ${operation.client}, ${wordPlace(operation, index)})`;
+}
+
+/** Says where to find an operation: its line, or else its index. */
+export function wordPlace({ line }: Operation, index: number): string {
+  return line === undefined ? `operation ${index}` : `line ${line}`;
 }
 
 /** Shows a time with at most three decimals. */
@@ -32,35 +41,16 @@ export function wordTime(time: number | null): string {
   return time === null ? '…' : String(Math.round(time * 1000) / 1000);
 }
 
-function wordSingle(operation: Exclude<Operation, TxnOperation> | Action, key: boolean): string {
-  const { op } = operation;
-  const about =
-    'prefix' in operation ? ` ${shown(operation.prefix)}*` : key ? ` ${shown(operation.key)}` : '';
-  switch (op) {
-    case 'put':
-    case 'append':
-      return `${op}${about} ${shown(operation.value)}`;
-    case 'cas':
-      return `${op}${about} ${shown(operation.expected)} to ${shown(operation.value)}`;
-    case 'add':
-      return `${op}${about} ${operation.delta}`;
-    case 'get':
-    case 'delete':
-    case 'scan':
-    case 'delete-prefix':
-      return op + about;
-  }
-}
-
-function answer(operation: Exclude<Operation, TxnOperation>): string {
-  if (operation.outcome === 'unknown') return ' -> unknown';
-  if (operation.outcome === 'fail') return ' -> failed';
-  if (operation.op === 'cas') return operation.swapped ? ' -> swapped' : ' -> not swapped';
-  return told(operation.op, operation);
+function wordCall(call: ToldAction['action'], key: boolean): string {
+  const head = call.op + ('prefix' in call ? ` ${shown(call.prefix)}*` : key ? ` ${shown(call.key)}` : '');
+  if (call.op === 'put' || call.op === 'append') return `${head} ${shown(call.value)}`;
+  if (call.op === 'cas') return `${head} ${shown(call.expected)} to ${shown(call.value)}`;
+  return call.op === 'add' ? `${head} ${call.delta}` : head;
 }
 
 /** Describes an answer. A write was told only what it wrote, unless it is an `add`. */
-function told(op: string, { value, deleted, entries }: ActionResult): string {
+function wordAnswer({ action: { op }, result: { value, deleted, entries, swapped } }: ToldAction): string {
+  if (op === 'cas') return swapped ? ' -> swapped' : ' -> not swapped';
   if (entries !== undefined) return ` -> {${wordEntries(entries)}}`;
   if (deleted !== undefined) return ` -> deleted ${deleted}`;
   return (op === 'get' || op === 'add') && value !== undefined ? ` -> ${shown(value)}` : '';
@@ -70,28 +60,12 @@ function wordEntries(entries: readonly EntryRead[]): string {
   return listed(entries, ({ key, value }) => `${shown(key, 20)}: ${shown(value, 20)}`, 'entries');
 }
 
+/** Describes the branch that a transaction took, or its first one if it has no answer. */
 function wordTxn(txn: TxnOperation): string {
-  const { compares, outcome, succeeded } = txn;
-  const condition =
-    compares.length === 0 ? '' : ` if ${listed(compares, wordCompare, 'compares', PARTS_SHOWN)}:`;
-  const [branch] = branchesOf({ ...txn, outcome: outcome === 'fail' ? 'unknown' : outcome });
-  const actions = branch?.actions ?? [];
-  const words = listed(
-    actions,
-    ({ action, result }) => wordSingle(action, true) + told(action.op, result),
-    'actions',
-    PARTS_SHOWN,
-  );
-  const other = branch?.succeeded === false && compares.length > 0 ? ' else' : '';
-  const result =
-    outcome === 'unknown'
-      ? 'unknown'
-      : outcome === 'fail'
-        ? 'failed'
-        : succeeded
-          ? 'succeeded'
-          : 'not succeeded';
-  return `txn${condition}${other} [${words}] -> ${result}`;
+  const { succeeded, actions } = at(branchesOf(txn), 0);
+  const words = listed(actions, (told) => wordCall(told.action, true) + wordAnswer(told), 'actions');
+  if (txn.compares.length === 0) return `txn [${words}]`;
+  return `txn if ${listed(txn.compares, wordCompare, 'compares')}:${succeeded ? '' : ' else'} [${words}]`;
 }
 
 function wordCompare(compare: Compare): string {
@@ -105,7 +79,7 @@ function listed<T>(
   items: readonly T[],
   word: (item: T) => string,
   plural: string,
-  most = ENTRIES_SHOWN,
+  most = PARTS_SHOWN,
 ): string {
   const words = items.slice(0, most).map(word);
   if (items.length > most) words.push(`… ${items.length} ${plural}`);

@@ -1,85 +1,71 @@
 /**
  * Explains a violation in a sentence if it is of a usual kind. Says only what follows from the operations.
  */
-import type { History, Value } from '../history/operation.js';
-import type { Step } from '../search/steps.js';
+import { type History, initialOf } from '../history/operation.js';
 import { shown } from '../history/text.js';
 import { nameOperation } from '../history/wording.js';
+import { at, distinct, most } from '../lists.js';
+import type { Piece } from '../search/minimize.js';
+import { keysOf, type Use, usesOf } from '../search/steps.js';
 
-/** Explains why `steps` of `key` cannot be ordered. `culprit` is the last of them to end. */
-export function explain(history: History, key: string, steps: readonly Step[], culprit: Step): string {
-  const told = history.operations[culprit.operation];
-  const subject = told === undefined ? 'an operation' : nameOperation(told, culprit.operation);
-  const others = steps.filter((step) => step !== culprit);
-  if (culprit.requires !== undefined && !others.some((step) => step.appends !== undefined)) {
-    return `${subject} ${whyNotFound(history, key, others, culprit, culprit.requires)}`;
-  }
-  const missed = missingAppend(others, culprit);
-  const missedOperation = missed && history.operations[missed.operation];
-  if (missed !== undefined && missedOperation !== undefined) {
-    return `${subject} found nothing of ${nameOperation(missedOperation, missed.operation)}, which was done before it began`;
-  }
-  if (culprit.excludes !== undefined) {
-    return `${subject} found another value than ${shown(culprit.excludes)}, which no order of the others leaves it`;
-  }
-  return `no order explains all answers; without ${subject} the others can be ordered`;
-}
-
-/** Finds an append that the culprit should have read, because no step can have overwritten it. */
-function missingAppend(others: readonly Step[], { start, requires }: Step): Step | undefined {
-  if (requires === undefined || others.some(({ sets }) => sets !== undefined)) return undefined;
-  return others.find(({ appends, end }) => {
-    return appends !== undefined && appends !== '' && end < start && requires?.includes(appends) !== true;
-  });
-}
-
-function whyNotFound(
+/** Explains why a piece cannot be ordered. `keys` are those of its group. */
+export function explain(
   history: History,
-  key: string,
-  others: readonly Step[],
-  culprit: Step,
-  value: Value,
+  keys: readonly string[],
+  { steps, last, isLastToBlame }: Piece,
 ): string {
-  const found = `found ${shown(value)}`;
-  const sources = others.filter((step) => step.sets === value);
-  const isInitial = value === (history.initial ?? null);
-  if (sources.length === 0 && !isInitial) {
-    const failed = history.operations.findIndex((operation) => {
-      return operation.outcome === 'fail' && writes(operation, key) === value;
-    });
-    const failure = history.operations[failed];
-    if (failure !== undefined)
-      return `${found}, which only ${nameOperation(failure, failed)} wrote, and that failed`;
-    return `${found}, which nobody had begun to write`;
+  const subject = nameOperation(history, last.operation);
+  const culprits = usesOf(last);
+  const others = steps.filter((step) => step !== last).flatMap(usesOf);
+  const [culprit] = culprits;
+  // Only what finds and leaves single values can be told in a sentence.
+  const isPlain = ({ looks, way, excludes, adds }: Use) =>
+    (!looks || (way.length === 1 && excludes !== undefined)) && adds === undefined;
+  if (culprit !== undefined && keysOf(steps).length === 1 && [culprit, ...others].every(isPlain)) {
+    const why = whyNot(history, at(keys, culprit.key), others, culprit);
+    if (why !== undefined) return `${subject} found ${why}`;
   }
-  const latestSource = sources.reduce((latest, step) => Math.max(latest, step.end), Number.NEGATIVE_INFINITY);
-  const hider = others.find((step) => {
-    return (
-      step.sets !== undefined && step.sets !== value && latestSource < step.start && step.end < culprit.start
-    );
-  });
-  const hiding = hider && history.operations[hider.operation];
-  if (hider !== undefined && hiding !== undefined) {
-    return `${found}, although ${nameOperation(hiding, hider.operation)} was done before it began and after that was written`;
-  }
-  const reader = others.find((step) => {
-    return (
-      step.requires !== undefined &&
-      step.requires !== value &&
-      latestSource < step.start &&
-      step.end < culprit.start
-    );
-  });
-  const reading = reader && history.operations[reader.operation];
-  if (reader !== undefined && reading !== undefined && reader.sets === undefined) {
-    return `${found}, although ${nameOperation(reading, reader.operation)} before it had already found ${shown(reader.requires ?? null)}`;
-  }
-  return `${found}, which no order of the others leaves there`;
+  if (!isLastToBlame) return `no order explains all answers, the last of them to ${subject}`;
+  const among = distinct(
+    culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : shown(at(keys, key)))),
+  );
+  if (among.length < 2) return `no order explains all answers; without ${subject} the others can be ordered`;
+  return `${subject} found values of ${among.join(', ')} that no order of the others leaves there at one moment`;
 }
 
-/** The value that an operation would leave under `key`. */
-function writes(operation: History['operations'][number], key: string): Value | undefined {
-  if (operation.op === 'put' || operation.op === 'cas')
-    return operation.key === key ? operation.value : undefined;
-  return undefined;
+/** Says what the culprit found under the only key of a piece, and why that cannot be. */
+function whyNot(history: History, key: string, others: readonly Use[], culprit: Use): string | undefined {
+  const name = ({ step }: Use) => nameOperation(history, step.operation);
+  const { requires: value, excludes, start } = culprit;
+  if (value === undefined) {
+    return excludes === undefined
+      ? undefined
+      : `another value than ${shown(excludes)}, which no order of the others leaves it`;
+  }
+  if (others.some(({ appends }) => appends !== undefined)) {
+    // The culprit should have read an append if no step can have overwritten it.
+    if (others.some(({ sets }) => sets !== undefined)) return undefined;
+    const missed = others.find(({ appends, end }) => appends && end < start && !value?.includes(appends));
+    return missed && `nothing of ${name(missed)}, which was done before it began`;
+  }
+  const sources = others.filter(({ sets }) => sets === value);
+  if (sources.length === 0 && value !== initialOf(history)) {
+    const failed = history.operations.findIndex((each) => {
+      return (
+        each.outcome === 'fail' &&
+        (each.op === 'put' || each.op === 'cas') &&
+        each.key === key &&
+        each.value === value
+      );
+    });
+    return `${shown(value)}, which ${failed < 0 ? 'nobody had begun to write' : `only ${nameOperation(history, failed)} wrote, and that failed`}`;
+  }
+  const written = most(sources, ({ end }) => end);
+  const between = others.filter((use) => written < use.start && use.end < start);
+  const hider = between.find(({ sets = value }) => sets !== value);
+  if (hider !== undefined)
+    return `${shown(value)}, although ${name(hider)} was done before it began and after that was written`;
+  const reader = between.find(({ requires = value }) => requires !== value);
+  if (reader === undefined) return `${shown(value)}, which no order of the others leaves there`;
+  return `${shown(value)}, although ${name(reader)} before it had already found ${shown(reader.requires ?? null)}`;
 }

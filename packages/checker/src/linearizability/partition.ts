@@ -1,172 +1,193 @@
 /**
- * Splits a history into parts that are judged alone. Linearizability is local to objects, and a transaction
- * makes one object of all keys that it touches. So the keys that transactions connect, directly or over other
- * keys, form a group that is judged together. Every other key is a part by itself.
+ * Splits a history into groups of keys that are judged alone, and turns its operations into their steps.
+ * Linearizability is local to objects, and a transaction makes one object of all keys that it touches. So the
+ * keys that transactions connect, directly or over other keys, form a group. Every other key is a group by
+ * itself.
  *
- * A scan, or the deletion of a prefix, connects nothing: it is one moment within each group, and one moment
- * for each key in no group. The number of keys that a deletion found is checked in counts.ts.
+ * A scan is a read of every key under its prefix, including absent ones, and the deletion of a prefix is a
+ * deletion of each. Neither connects anything: they are one moment within each group.
  */
-import { findWrongAnswers, type WrongAnswer } from './answers.js';
-import { findWrongCounts } from './counts.js';
-import { Connected } from '../group/connected.js';
-import { makeWays, movesOf, type WholeOperation } from '../group/make-ways.js';
-import type { Move, Transition, Way } from '../group/transition.js';
-import { type History, HistoryError, type Operation } from '../history/operation.js';
-import { demandsOf, makeStep, type Step, timesOf } from '../search/steps.js';
-import { hasPrefix } from '../history/text.js';
-import { namedKeys } from '../history/transactions.js';
-import { takenRevision } from '../history/written.js';
+import { branchesOf, namedKeys, takenRevision, type ToldAction } from '../history/actions.js';
+import { checkSize, type Compare, type History, type Operation } from '../history/operation.js';
+import { compareBytes, hasPrefix, integerOf } from '../history/text.js';
+import { at, distinct, groupBy, obtain } from '../lists.js';
+import { makeMove, type Move, type Step, writes } from '../search/steps.js';
 
-/** The largest number of steps. One scan can become many steps. */
-export const STEPS_MAX = 5_000_000;
+/** The largest number of moves, not counting compares. One scan can become many. */
+const MOVES_MAX = 5_000_000;
 
 export interface Group {
   readonly keys: readonly string[];
-  /** The transactions in the order of the history. */
-  readonly transitions: readonly Transition[];
+  /** The steps in the order of the history. */
+  readonly steps: Step[];
 }
 
 export interface Partition {
-  /** The steps of each key in no group, in the order of the history. */
-  readonly registers: ReadonlyMap<string, readonly Step[]>;
   readonly groups: readonly Group[];
-  /** Answers that are found wrong without a search. */
-  readonly wrongAnswers: readonly WrongAnswer[];
+  /** The groups of the keys that no transaction or addition touches. */
+  readonly lone: ReadonlyMap<string, Group>;
+  /** Lists the keys of the history under a prefix; no others can be read or deleted. */
+  readonly keysUnder: (prefix: string) => readonly string[];
 }
 
 /**
  * Splits a history.
- * @throws HistoryError when there are more than STEPS_MAX steps
+ * @throws HistoryError when there are more than MOVES_MAX moves
  */
-export function partition(history: History): Partition {
-  return new Partitioning(history).run();
-}
+export function partition({ operations }: History): Partition {
+  const names = new Set<string>();
+  for (const operation of operations) for (const key of namedKeys(operation)) names.add(key);
+  const named = [...names];
+  const underPrefix = new Map<string, string[]>();
+  const keysUnder = (prefix: string) =>
+    obtain(underPrefix, prefix, () => named.filter((key) => hasPrefix(key, prefix)));
+  const touchedBy = (operation: Operation) => {
+    if (operation.op !== 'txn') return operation.op === 'add' ? [operation.key] : [];
+    const parts = [...operation.compares, ...operation.success, ...operation.failure];
+    return parts.flatMap((part) => ('key' in part ? part.key : keysUnder(part.prefix)));
+  };
 
-/** A group under construction. */
-interface Draft {
-  readonly keys: string[];
-  readonly places: Map<string, number>;
-  readonly transitions: Transition[];
-}
+  const homes = new Map<string, { readonly group: Group; readonly place: number }>();
+  const makeGroup = (keys: readonly string[]) => {
+    const group: Group = { keys, steps: [] };
+    keys.forEach((key, place) => homes.set(key, { group, place }));
+    return group;
+  };
+  const homeOf = (key: string) => homes.get(key) as { readonly group: Group; readonly place: number };
+  const connected = connect(operations.filter(({ outcome }) => outcome !== 'fail').map(touchedBy)).map(
+    makeGroup,
+  );
+  const lone = new Map(named.filter((key) => !homes.has(key)).map((key) => [key, makeGroup([key])]));
 
-class Partitioning {
-  private readonly registers = new Map<string, Step[]>();
-  private readonly keys: ReadonlySet<string>;
-  private readonly drafts = new Map<string, Draft>();
-  private readonly underPrefix = new Map<string, readonly string[]>();
-  private count = 0;
+  /** The moves of the branch that is being made, by their groups. */
+  let made = new Map<Group, Move[]>();
+  let count = 0;
 
-  constructor(private readonly history: History) {
-    const keys = new Set<string>();
-    for (const operation of history.operations) for (const key of namedKeys(operation)) keys.add(key);
-    this.keys = keys;
+  function add(key: string, move: Partial<Move>): void {
+    checkSize(++count, MOVES_MAX, 'operations and reads of scans');
+    const { group, place } = homeOf(key);
+    obtain(made, group, () => []).push(makeMove(place, move));
   }
 
-  run(): Partition {
-    this.makeDrafts();
-    for (const key of this.keys) if (!this.drafts.has(key)) this.registers.set(key, []);
-    this.history.operations.forEach((operation, index) => {
-      if (operation.outcome === 'fail') return;
-      if (this.isWhole(operation)) this.addWhole(operation, index);
-      else this.addByKey(operation, index);
-    });
-    const groups = [...new Set(this.drafts.values())];
-    return {
-      registers: this.registers,
-      groups: groups.filter(({ transitions }) => transitions.length > 0),
-      wrongAnswers: this.findWrong(),
-    };
-  }
-
-  private findWrong(): WrongAnswer[] {
-    const keysUnder = (prefix: string) => this.keysUnder(prefix);
-    return [
-      ...findWrongAnswers(this.history, keysUnder),
-      ...findWrongCounts(this.history, this.registers, keysUnder),
-    ];
-  }
-
-  /** Finds out which keys belong together. */
-  private makeDrafts(): void {
-    const connected = new Connected();
-    for (const operation of this.history.operations) {
-      if (operation.outcome === 'fail') continue;
-      if (operation.op === 'txn' || operation.op === 'add') connected.connect(this.touchedBy(operation));
-    }
-    for (const keys of connected.groups()) {
-      const draft = { keys, places: new Map(keys.map((key, place) => [key, place])), transitions: [] };
-      for (const key of keys) this.drafts.set(key, draft);
-    }
-  }
-
-  /** True when the operation is one moment on one group. */
-  private isWhole(operation: Operation): operation is WholeOperation {
-    if (operation.op === 'txn' || operation.op === 'add') return true;
-    if (operation.op !== 'delete-prefix') return false;
-    const [first, ...others] = this.keysUnder(operation.prefix).map((key) => this.drafts.get(key));
-    return first !== undefined && others.every((draft) => draft === first);
-  }
-
-  private touchedBy(operation: WholeOperation): readonly string[] {
-    if (operation.op === 'add') return [operation.key];
-    if (operation.op === 'delete-prefix') return this.keysUnder(operation.prefix);
-    const actions = [...operation.success, ...operation.failure];
-    return [
-      ...operation.compares.map(({ key }) => key),
-      ...actions.flatMap((action) => ('key' in action ? [action.key] : this.keysUnder(action.prefix))),
-    ];
-  }
-
-  private keysUnder(prefix: string): readonly string[] {
-    let keys = this.underPrefix.get(prefix);
-    if (keys === undefined) {
-      keys = [...this.keys].filter((key) => hasPrefix(key, prefix));
-      this.underPrefix.set(prefix, keys);
-    }
-    return keys;
-  }
-
-  /** Adds an operation that is one moment on its group. */
-  private addWhole(operation: WholeOperation, index: number): void {
-    const [first] = this.touchedBy(operation);
-    const draft = first === undefined ? undefined : this.drafts.get(first);
-    if (draft === undefined) return;
-    const placeOf = (key: string) => draft.places.get(key) ?? 0;
-    const ways = makeWays(operation, placeOf, (prefix) => this.keysUnder(prefix));
-    const moves = ways.reduce((sum, way) => sum + way.moves.length, 0);
-    this.spend(Math.max(1, moves));
-    if (ways.length > 0) draft.transitions.push(transitionOf(operation, index, ways));
-  }
-
-  private addByKey(operation: Operation, index: number): void {
-    const byDraft = new Map<Draft, Move[]>();
-    demandsOf(
-      operation,
-      (prefix) => this.keysUnder(prefix),
-      (key, demand) => {
-        this.spend(1);
-        const draft = this.drafts.get(key);
-        if (draft === undefined) this.registers.get(key)?.push(makeStep(operation, index, demand));
-        else {
-          const moves = byDraft.get(draft) ?? [];
-          moves.push(...movesOf(demand, draft.places.get(key) ?? 0));
-          byDraft.set(draft, moves);
-        }
+  /** Demands of the group of `key` that from `least` to `most` of the compares hold. */
+  function addTally(key: string, compares: readonly Compare[], least: number, most: number): void {
+    add(key, {
+      tally: {
+        compares: compares.map((compare) => ({ key: homeOf(compare.key).place, compare })),
+        least,
+        most,
       },
-    );
-    for (const [draft, moves] of byDraft) {
-      draft.transitions.push(transitionOf(operation, index, [{ guard: undefined, moves }]));
+    });
+  }
+
+  function addCompare(compare: Compare): void {
+    if (compare.target === 'value' && compare.comparison === '=')
+      add(compare.key, { requires: compare.value });
+    else if (compare.target === 'exists' && !compare.exists) add(compare.key, { requires: null });
+    else addTally(compare.key, [compare], 1, 1);
+  }
+
+  function addDeletion(keys: readonly string[], deleted: number | undefined): void {
+    const isCounted = deleted !== undefined && deleted > 0;
+    // The number does not say which of several keys existed. Across groups, answers.ts checks it.
+    if (isCounted && keys.length > 1 && distinct(keys.map((key) => homeOf(key).group)).length === 1) {
+      addTally(
+        at(keys, 0),
+        keys.map((key) => ({ key, target: 'exists', exists: true })),
+        deleted,
+        deleted,
+      );
+    }
+    const excludes = isCounted && keys.length === 1 ? null : undefined;
+    for (const key of keys) add(key, deleted === 0 ? { requires: null } : { excludes, sets: null });
+  }
+
+  function addAction({ action, result: { value, swapped, deleted, entries } }: ToldAction): void {
+    switch (action.op) {
+      case 'get':
+        return value === undefined ? undefined : add(action.key, { requires: value });
+      case 'put':
+        return add(action.key, { sets: action.value });
+      case 'append':
+        return add(action.key, { appends: action.value });
+      case 'cas':
+        // With an unknown outcome only the swap counts. If it was not done, it might as well be missing.
+        return add(
+          action.key,
+          swapped === false
+            ? { excludes: action.expected }
+            : { requires: action.expected, sets: action.value },
+        );
+      case 'add': {
+        // The sum says what was there before, unless that was 0: the key may have been absent too.
+        const sum = value === undefined ? undefined : integerOf(value ?? '');
+        const before = sum === undefined ? 0n : sum - BigInt(action.delta);
+        return add(action.key, {
+          requires: before === 0n ? undefined : String(before),
+          adds: action.delta,
+          sets: value,
+        });
+      }
+      case 'delete':
+        return addDeletion([action.key], deleted);
+      case 'delete-prefix':
+        return addDeletion(keysUnder(action.prefix), deleted);
+      case 'scan': {
+        if (entries === undefined) return;
+        for (const entry of entries) add(entry.key, { requires: entry.value });
+        const found = new Set(entries.map(({ key }) => key));
+        // A scan that reached its limit says nothing of the keys after its last entry.
+        const last = entries.length >= (action.limit || Infinity) ? entries.at(-1)?.key : undefined;
+        for (const key of keysUnder(action.prefix)) {
+          if (!found.has(key) && (last === undefined || compareBytes(key, last) < 0))
+            add(key, { requires: null });
+        }
+      }
     }
   }
 
-  private spend(steps: number): void {
-    this.count += steps;
-    if (this.count > STEPS_MAX) {
-      throw new HistoryError('HISTORY_TOO_LARGE', `more than ${STEPS_MAX} operations and reads of scans`);
+  operations.forEach((operation, index) => {
+    if (operation.outcome === 'fail') return;
+    const end = (operation.outcome === 'ok' ? operation.end : null) ?? Infinity;
+    for (const { succeeded, actions } of branchesOf(operation)) {
+      made = new Map();
+      const compares = operation.op === 'txn' ? operation.compares : [];
+      count -= succeeded ? compares.length : 1;
+      if (succeeded) compares.forEach(addCompare);
+      else
+        for (const key of touchedBy(operation).slice(0, 1)) addTally(key, compares, 0, compares.length - 1);
+      actions.forEach(addAction);
+      for (const [{ steps }, way] of made) {
+        // With an unknown outcome, a way that writes nothing might as well be missing.
+        if (end === Infinity && !way.some(writes)) continue;
+        const others = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
+        const ways = others === undefined ? [way] : [...others, way];
+        steps.push({
+          start: operation.start,
+          end,
+          operation: index,
+          revision: takenRevision(operation),
+          ways,
+        });
+      }
     }
-  }
+  });
+  return {
+    groups: [...lone.values(), ...connected.filter(({ steps }) => steps.length > 0)],
+    lone,
+    keysUnder,
+  };
 }
 
-function transitionOf(operation: Operation, index: number, ways: readonly Way[]): Transition {
-  return { ...timesOf(operation), operation: index, revision: takenRevision(operation), ways };
+/** Joins lists that share a key (Tarjan's union-find). Keys stay in the order in which they came. */
+function connect(lists: readonly (readonly string[])[]): string[][] {
+  const parents = new Map<string, string>();
+  const parentOf = (key: string) => obtain(parents, key, () => key);
+  const rootOf = (key: string) => {
+    // Halves the path, so that the next look-up is quick.
+    for (; parentOf(key) !== key; key = parentOf(key)) parents.set(key, parentOf(parentOf(key)));
+    return key;
+  };
+  for (const keys of lists) for (const key of keys) parents.set(rootOf(key), rootOf(at(keys, 0)));
+  return [...groupBy(parents.keys(), rootOf).values()];
 }

@@ -6,8 +6,18 @@ import type { FindingList, HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
 import type { Violation } from '../linearizability/linearizability.js';
 import type { History } from '../history/operation.js';
-import { type Bar, contextOf, latestOf, makeTimeline, type Timeline } from './timeline.js';
-import { wordKeys, wordOperation, wordTime } from '../history/wording.js';
+import {
+  type Bar,
+  contextOf,
+  findingsOf,
+  headingOf,
+  makeTimeline,
+  notesOn,
+  type Timeline,
+  timesOf,
+} from './layout.js';
+import { wordOperation, wordPlace, wordTime } from '../history/wording.js';
+import { at } from '../lists.js';
 
 export interface HtmlOptions {
   /** Default: "History". */
@@ -38,61 +48,52 @@ export function escapeHtml(text: string): string {
 
 export function htmlReport(history: History, report: HistoryReport, options: HtmlOptions = {}): string {
   const title = escapeHtml(options.title ?? 'History');
-  const { linearizability, lost, repeated, revisions } = report;
-  const hidden = linearizability.violationsHidden;
-  return [
-    '<!doctype html>',
-    '<html lang="en">',
-    '<head>',
-    '<meta charset="utf-8" />',
-    `<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'" />`,
-    '<meta name="viewport" content="width=device-width" />',
-    `<title>${title}</title>`,
-    `<style>${REPORT_STYLE}</style>`,
-    '</head>',
-    '<body>',
-    `<h1>${title}</h1>`,
-    verdictHtml(report),
-    countsHtml(report),
-    options.details ?? '',
-    ...linearizability.violations.map((violation) => violationHtml(history, violation)),
-    hidden > 0 ? `<p>… and ${hidden} more, not shown.</p>` : '',
-    findingsHtml('Acknowledged writes lost', lost),
-    findingsHtml('Operations applied twice', repeated),
-    findingsHtml('Revisions that do not fit', revisions),
-    '</body>',
-    '</html>',
-    '',
-  ]
-    .filter((part, index, parts) => part !== '' || index === parts.length - 1)
-    .join('\n');
+  const { violations, violationsHidden } = report.linearizability;
+  const sections = [
+    options.details,
+    ...violations.map((violation) => violationHtml(history, violation)),
+    violationsHidden > 0 && `<p>… and ${violationsHidden} more, not shown.</p>`,
+    ...findingsOf(report).map(findingsHtml),
+  ];
+  return `<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8" />
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'" />
+<meta name="viewport" content="width=device-width" />
+<title>${title}</title>
+<style>${REPORT_STYLE}</style>
+</head>
+<body>
+<h1>${title}</h1>
+${[verdictHtml(report), countsHtml(report), ...sections.filter(Boolean)].join('\n')}
+</body>
+</html>
+`;
 }
 
 /** Renders one violation as a section of a page that has REPORT_STYLE. */
 export function violationHtml(told: History, violation: Violation): string {
   const history = withFinalReads(told);
-  const { keys, operations, explanation, minimal } = violation;
-  const { shown: listed, hidden } = latestOf(violation, OPERATIONS_MAX);
-  const size =
-    operations.length === 1 ? 'one operation that cannot be' : `${operations.length} operations in no order`;
-  return [
-    '<section>',
-    `<h2>${escapeHtml(wordKeys(keys))}: ${size}${minimal ? '' : ', perhaps more than it takes'}</h2>`,
-    `<p>${escapeHtml(explanation)}.</p>`,
-    chart(makeTimeline(history, listed, contextOf(history, violation, CONTEXT_MAX)), violation),
-    '<p class="legend">',
-    '<span class="swatch culprit"></span> cannot be answered so after',
-    '<span class="swatch piece"></span> these;',
-    '<span class="swatch context"></span> other operations on the key at that time.',
-    'Columns are starts and ends in their order, not to scale. An open right end: it never ended, or not in time to matter.',
-    'Point at a bar for its details.</p>',
-    '<table>',
-    '<tr><th>client</th><th>operation</th><th>from</th><th>to</th><th></th></tr>',
-    ...(hidden > 0 ? [`<tr><td></td><td>… ${hidden} earlier ones</td></tr>`] : []),
-    ...listed.operations.map((index) => operationRow(history, violation, index)),
-    '</table>',
-    '</section>',
-  ].join('\n');
+  const listed = violation.operations.slice(-OPERATIONS_MAX);
+  const hidden = violation.operations.length - listed.length;
+  const rows = listed.map((index) => operationRow(history, violation, index));
+  if (hidden > 0) rows.unshift(`<tr><td></td><td>… ${hidden} earlier ones</td></tr>`);
+  return `<section>
+<h2>${escapeHtml(headingOf(violation))}</h2>
+<p>${escapeHtml(violation.explanation)}.</p>
+${chart(makeTimeline(history, violation, listed, contextOf(history, violation, CONTEXT_MAX)), violation)}
+<p class="legend">
+<span class="swatch culprit"></span> cannot be answered so after
+<span class="swatch piece"></span> these;
+<span class="swatch context"></span> other operations on the key at that time.
+Columns are starts and ends in their order, not to scale. An open right end: it never ended, or not in time to matter.
+Point at a bar for its details.</p>
+<table>
+<tr><th>client</th><th>operation</th><th>from</th><th>to</th><th></th></tr>
+${rows.join('\n')}
+</table>
+</section>`;
 }
 
 function verdictHtml({ verdict, linearizability }: HistoryReport): string {
@@ -105,111 +106,77 @@ function verdictHtml({ verdict, linearizability }: HistoryReport): string {
 }
 
 function countsHtml({ linearizability, ...report }: HistoryReport): string {
-  const facts: [string, number][] = [
-    ['operations', report.operations],
-    ['acknowledged', report.acknowledged],
-    ['failed', report.failed],
-    ['unknown', report.unknown],
-    ['keys', linearizability.keys],
+  const cell = (name: string, count: number, isFault = false) =>
+    `<div${isFault ? ' class="fault"' : ''}><dt>${name}</dt><dd>${count}</dd></div>`;
+  const fault = (name: string, count: number) => cell(name, count, count > 0);
+  const cells = [
+    cell('operations', report.operations),
+    cell('acknowledged', report.acknowledged),
+    cell('failed', report.failed),
+    cell('unknown', report.unknown),
+    cell('keys', linearizability.keys),
+    fault('keys not linearizable', linearizability.violatedKeys.length),
+    fault('keys undecided', linearizability.undecidedKeys.length),
+    fault('acknowledged writes lost', report.lost.count),
+    fault('operations applied twice', report.repeated.count),
+    fault('revisions that do not fit', report.revisions.count),
   ];
-  const faults: [string, number][] = [
-    ['keys not linearizable', linearizability.violatedKeys.length],
-    ['keys undecided', linearizability.undecidedKeys.length],
-    ['acknowledged writes lost', report.lost.count],
-    ['operations applied twice', report.repeated.count],
-    ['revisions that do not fit', report.revisions.count],
-  ];
-  const cells = [...facts, ...faults].map(([name, count], i) => {
-    const isFault = i >= facts.length && count > 0;
-    return `<div${isFault ? ' class="fault"' : ''}><dt>${name}</dt><dd>${count}</dd></div>`;
-  });
   return `<dl class="counts">${cells.join('')}</dl>`;
 }
 
-function findingsHtml(title: string, { count, list }: FindingList): string {
-  if (count === 0) return '';
+function findingsHtml({ title, count, list }: FindingList & { title: string }): string {
   const items = list.map(({ explanation }) => `<li>${escapeHtml(explanation)}</li>`);
   if (count > list.length) items.push(`<li>… and ${count - list.length} more</li>`);
   return `<section><h2>${title}: ${count}</h2><ul>${items.join('')}</ul></section>`;
 }
 
 function operationRow(history: History, violation: Violation, index: number): string {
-  const operation = history.operations[index];
-  if (operation === undefined) return '';
-  const notes: string[] = [];
-  if (operation.line !== undefined) notes.push(`line ${operation.line}`);
-  if (violation.open.includes(index) && operation.outcome === 'ok') notes.push('had not ended yet');
-  if (violation.effectOnly.includes(index)) notes.push('only its effect counts here');
-  const cells = [
-    operation.client,
-    wordOperation(operation),
-    wordTime(operation.start),
-    wordTime(operation.outcome === 'unknown' ? null : operation.end),
-    notes.join(', '),
-  ].map((text) => `<td>${escapeHtml(text)}</td>`);
+  const operation = at(history.operations, index);
+  const notes = notesOn(operation, index, violation);
+  if (operation.line !== undefined) notes.unshift(`line ${operation.line}`);
+  const cells = [operation.client, wordOperation(operation), ...timesOf(operation), notes.join(', ')].map(
+    (text) => `<td>${escapeHtml(text)}</td>`,
+  );
   return `<tr${index === violation.culprit ? ' class="culprit"' : ''}>${cells.join('')}</tr>`;
 }
 
 function chart({ rows, times }: Timeline, violation: Violation): string {
   const column = Math.max(COLUMN_MIN, Math.min(COLUMN, CHART_WIDTH / (times.length + 1)));
-  const width = Math.round(LEFT + (times.length + 1) * column);
-  const height = rows.length * ROW + FOOT;
-  const bars = rows.flatMap(({ bars: ofRow }, row) =>
-    ofRow.map((bar, i) => {
-      // A label may be wider than its bar, up to the next bar.
-      const free = LEFT + (ofRow[i + 1]?.from ?? times.length + 1) * column;
-      return barSvg(bar, row, column, width, free, violation);
-    }),
-  );
-  const names = rows.map(({ client }, row) => {
-    const y = row * ROW + ROW / 2 + 4;
-    return `<text class="client" x="4" y="${y}">${escapeHtml(clip(client, LEFT))}</text>`;
-  });
+  const xOf = (place: number) => Math.round(LEFT + place * column);
+  const width = xOf(times.length + 1);
+  const bottom = rows.length * ROW;
   const every = Math.ceil((10 * CHARACTER) / column);
-  const ticks = times.flatMap((time, place) => {
-    const x = Math.round(LEFT + place * column);
-    const line = `<line class="tick" x1="${x}" y1="0" x2="${x}" y2="${rows.length * ROW}" />`;
-    if (place % every !== 0) return [line];
-    return [
-      line,
-      `<text class="time" x="${x}" y="${rows.length * ROW + 16}">${escapeHtml(wordTime(time))}</text>`,
-    ];
+  const shapes: string[] = [];
+  times.forEach((time, place) => {
+    const x = xOf(place);
+    shapes.push(`<line class="tick" x1="${x}" y1="0" x2="${x}" y2="${bottom}" />`);
+    if (place % every === 0)
+      shapes.push(`<text class="time" x="${x}" y="${bottom + 16}">${wordTime(time)}</text>`);
   });
-  return [
-    '<div class="chart">',
-    `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" role="img" aria-label="operations over time">`,
-    ...ticks,
-    ...names,
-    ...bars,
-    '</svg>',
-    '</div>',
-  ].join('\n');
-}
-
-function barSvg(
-  bar: Bar,
-  row: number,
-  column: number,
-  width: number,
-  free: number,
-  violation: Violation,
-): string {
-  const { operation, from, to, role } = bar;
-  const isOpen = to === Number.POSITIVE_INFINITY;
-  const x = Math.round(LEFT + from * column);
-  const right = isOpen ? width - 4 : Math.round(LEFT + to * column);
-  const barWidth = Math.max(6, right - x);
-  const y = row * ROW + 5;
-  const label = clip(
-    wordOperation(operation, { key: violation.keys.length > 1 }),
-    Math.max(barWidth, free - x) - 10,
-  );
-  const classes = ['bar', role, ...(isOpen ? ['open'] : [])].join(' ');
-  return [
-    `<g class="${classes}"><title>${escapeHtml(details(bar, violation))}</title>`,
-    `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW - 10}" rx="4" />`,
-    `<text x="${x + 5}" y="${y + 16}">${escapeHtml(label)}</text></g>`,
-  ].join('');
+  rows.forEach(({ client }, row) => {
+    const y = row * ROW + ROW / 2 + 4;
+    shapes.push(`<text class="client" x="4" y="${y}">${escapeHtml(clip(client, LEFT))}</text>`);
+  });
+  rows.forEach(({ bars }, row) => {
+    bars.forEach((bar, i) => {
+      const isOpen = bar.to === Infinity;
+      const [x, y] = [xOf(bar.from), row * ROW + 5];
+      const barWidth = Math.max(6, (isOpen ? width - 4 : xOf(bar.to)) - x);
+      // A label may be wider than its bar, up to the next bar.
+      const free = LEFT + (bars[i + 1]?.from ?? times.length + 1) * column - x;
+      const words = wordOperation(bar.operation, { key: violation.keys.length > 1 });
+      shapes.push(
+        `<g class="bar ${bar.role}${isOpen ? ' open' : ''}"><title>${escapeHtml(details(bar, violation))}</title>` +
+          `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW - 10}" rx="4" />` +
+          `<text x="${x + 5}" y="${y + 16}">${escapeHtml(clip(words, Math.max(barWidth, free) - 10))}</text></g>`,
+      );
+    });
+  });
+  return `<div class="chart">
+<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${bottom + FOOT}" role="img" aria-label="operations over time">
+${shapes.join('\n')}
+</svg>
+</div>`;
 }
 
 function details({ operation, index }: Bar, violation: Violation): string {
@@ -217,15 +184,12 @@ function details({ operation, index }: Bar, violation: Violation): string {
     wordOperation(operation),
     `client ${operation.client}`,
     `from ${wordTime(operation.start)} to ${wordTime(operation.end)}, ${operation.outcome}`,
-    operation.line === undefined ? `operation ${index}` : `line ${operation.line}`,
+    wordPlace(operation, index),
   ];
   if ('revision' in operation) lines.push(`revision ${operation.revision}`);
   if ('modRevision' in operation) lines.push(`modRevision ${operation.modRevision}`);
   if (operation.error !== undefined) lines.push(operation.error);
-  if (violation.open.includes(index) && operation.outcome === 'ok')
-    lines.push('had not ended yet when it matters');
-  if (violation.effectOnly.includes(index)) lines.push('only its effect counts here');
-  return lines.join('\n');
+  return [...lines, ...notesOn(operation, index, violation, 'had not ended yet when it matters')].join('\n');
 }
 
 /** The beginning of `text` that fits into `width` pixels. */

@@ -43,9 +43,9 @@ export function jsonReport(history: History, report: HistoryReport): object {
       size: violation.operations.length,
       operations: violation.operations.slice(-OPERATIONS_MAX).map((index) => ({
         ...encoded(operations[index] ?? {}),
-        ...(index === violation.culprit ? { culprit: true } : {}),
-        ...(violation.open.includes(index) ? { open: true } : {}),
-        ...(violation.effectOnly.includes(index) ? { effectOnly: true } : {}),
+        ...(index === violation.culprit && { culprit: true }),
+        ...(violation.open.includes(index) && { open: true }),
+        ...(violation.effectOnly.includes(index) && { effectOnly: true }),
       })),
     })),
     findings: [...lost.list, ...repeated.list, ...revisions.list].map(({ kind, key, explanation }) => ({

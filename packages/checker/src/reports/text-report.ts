@@ -1,11 +1,12 @@
 /** Renders a report as plain text, for a terminal or a log. */
-import type { FindingList, HistoryReport } from '../check.js';
+import type { HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
 import type { Violation } from '../linearizability/linearizability.js';
 import type { History } from '../history/operation.js';
 import { printable } from '../history/text.js';
-import { type Bar, latestOf, makeTimeline } from './timeline.js';
-import { wordKeys, wordOperation, wordTime } from '../history/wording.js';
+import { type Bar, findingsOf, headingOf, makeTimeline, notesOn, timesOf } from './layout.js';
+import { wordOperation } from '../history/wording.js';
+import { at } from '../lists.js';
 
 /** Violations of at most this many operations are drawn. Longer ones are only listed. */
 const DRAWN_MAX = 16;
@@ -17,7 +18,7 @@ const FINDINGS_SHOWN = 10;
 
 /** Renders a whole report. There is no line end after the last line. */
 export function textReport(history: History, report: HistoryReport): string {
-  const { linearizability, operations, acknowledged, failed, unknown, lost, repeated, revisions } = report;
+  const { linearizability, operations, acknowledged, failed, unknown } = report;
   const lines = [
     `${plural(operations, 'operation')} on ${plural(linearizability.keys, 'key')}: ${acknowledged} ok, ${failed} failed, ${unknown} unknown`,
     verdictLine(report),
@@ -25,9 +26,11 @@ export function textReport(history: History, report: HistoryReport): string {
   for (const violation of linearizability.violations) lines.push('', ...violationLines(history, violation));
   const hidden = linearizability.violationsHidden;
   if (hidden > 0) lines.push('', `… and ${plural(hidden, 'more violation')}, not shown`);
-  lines.push(...findingLines('Acknowledged writes lost', lost));
-  lines.push(...findingLines('Operations applied twice', repeated));
-  lines.push(...findingLines('Revisions that do not fit', revisions));
+  for (const { title, count, list } of findingsOf(report)) {
+    lines.push('', `${title}: ${count}`);
+    for (const { explanation } of list.slice(0, FINDINGS_SHOWN)) lines.push(`  ${explanation}`);
+    if (count > FINDINGS_SHOWN) lines.push(`  … and ${count - FINDINGS_SHOWN} more`);
+  }
   return lines.map((line) => printable(line.trimEnd())).join('\n');
 }
 
@@ -46,34 +49,28 @@ function verdictLine({ linearizability, verdict }: HistoryReport): string {
 /** Renders one violation: its explanation, a drawing, and all its operations. */
 export function violationLines(told: History, violation: Violation): string[] {
   const history = withFinalReads(told);
-  const { keys, operations, explanation, minimal } = violation;
-  const { shown: listed, hidden } = latestOf(violation, LISTED_MAX);
-  const size =
-    operations.length === 1 ? 'one operation that cannot be' : `${operations.length} operations in no order`;
+  const { operations, explanation } = violation;
+  const hidden = operations.length - LISTED_MAX;
   return [
-    `${wordKeys(keys)}: ${size}${minimal ? '' : ', perhaps more than it takes'}`,
+    headingOf(violation),
     `  ${explanation}`,
     '',
     ...(operations.length <= DRAWN_MAX ? drawing(history, violation) : []),
     ...(hidden > 0 ? [`  … ${hidden} earlier ones`] : []),
-    ...listed.operations.map((index) => operationLine(history, violation, index)),
+    ...operations.slice(-LISTED_MAX).map((index) => operationLine(history, violation, index)),
   ].map(printable);
 }
 
 function operationLine(history: History, violation: Violation, index: number): string {
-  const operation = history.operations[index];
-  if (operation === undefined) return '';
+  const operation = at(history.operations, index);
   const where = operation.line === undefined ? `#${index}` : `line ${operation.line}`;
-  const notes = [where];
-  if (violation.open.includes(index) && operation.outcome === 'ok') notes.push('had not ended yet');
-  if (violation.effectOnly.includes(index)) notes.push('only its effect counts here');
+  const notes = [where, ...notesOn(operation, index, violation)].join(', ');
   const mark = index === violation.culprit ? '>' : ' ';
-  const times = `${wordTime(operation.start)} to ${wordTime(operation.outcome === 'unknown' ? null : operation.end)}`;
-  return `${mark} client ${operation.client}  ${wordOperation(operation)}  from ${times} (${notes.join(', ')})`;
+  return `${mark} client ${operation.client}  ${wordOperation(operation)}  from ${timesOf(operation).join(' to ')} (${notes})`;
 }
 
 function drawing(history: History, violation: Violation): string[] {
-  const { rows, times } = makeTimeline(history, violation);
+  const { rows, times } = makeTimeline(history, violation, violation.operations);
   const names = rows.map(({ client }) => printable(client));
   const width = Math.max(...names.map((name) => name.length), 6);
   const fitting = Math.floor(DRAWING_WIDTH / times.length);
@@ -88,21 +85,13 @@ function drawing(history: History, violation: Violation): string[] {
 }
 
 function drawBar(bar: Bar, column: number, columns: number, key: boolean): string {
-  const isOpen = bar.to === Number.POSITIVE_INFINITY;
+  const isOpen = bar.to === Infinity;
   const room = ((isOpen ? columns : bar.to + 1) - bar.from) * column - 3;
   const label = wordOperation(bar.operation, { key });
   const fitting =
     label.length <= room ? label.padEnd(room, '-') : `${label.slice(0, Math.max(0, room - 1))}…`;
   const [left, right] = bar.role === 'culprit' ? ['[', ']'] : ['|', '|'];
   return `${left}${fitting}${isOpen ? '..' : right}`;
-}
-
-function findingLines(title: string, { count, list }: FindingList): string[] {
-  if (count === 0) return [];
-  const lines = ['', `${title}: ${count}`];
-  for (const { explanation } of list.slice(0, FINDINGS_SHOWN)) lines.push(`  ${explanation}`);
-  if (count > FINDINGS_SHOWN) lines.push(`  … and ${count - FINDINGS_SHOWN} more`);
-  return lines;
 }
 
 function plural(count: number, what: string): string {

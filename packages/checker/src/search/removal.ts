@@ -1,150 +1,182 @@
 /**
- * Finds steps that can be left out of a history that cannot be ordered, so that the rest still proves it. See
- * minimize.ts for the rules. Histories are long and this is asked often, so it looks things up in sorted
- * lists.
+ * What can be left out of steps that cannot be ordered, so that the rest still proves it. Every removal is sound:
+ * if the rest cannot be ordered, the steps before the removal could not be ordered either.
  */
 import type { Value } from '../history/operation.js';
-import type { Step } from './steps.js';
-import { countWhile } from './sorted.js';
+import { countWhile, groupBy, leastFrom, mostUpTo, obtain, sortedBy } from '../lists.js';
+import {
+  changes,
+  changesAnything,
+  isKnown,
+  keysOfMove,
+  makeMove,
+  type Step,
+  type Timed,
+  type Use,
+  usesOf,
+  writes,
+} from './steps.js';
 
 /** An append is looked for in at most this many values; searching more would take long. */
 const DEMANDED_MAX = 1_000;
 
-/** True when it matters whether the step took effect. */
-export function changesValue(step: Step): boolean {
-  return step.appends !== undefined || (step.sets !== undefined && step.sets !== step.requires);
+/**
+ * The steps that began by `end`. Those that had not ended then become open, or are left out if they change
+ * nothing. A history is linearizable only if each of its beginnings is.
+ */
+export function beginning(steps: readonly Step[], end: number): Step[] {
+  return steps
+    .filter((step) => step.start <= end && (step.end <= end || changesAnything(step)))
+    .map((step) => (step.end <= end ? step : { ...step, end: Infinity }));
 }
 
-/** Returns `steps`, in order of their starts, without the removable ones between places `from` and `to`. */
-export function withoutRemovable(steps: readonly Step[], from: number, to: number): readonly Step[] {
-  const isUnwanted = (place: number) => from <= place && place < to;
-  const left = new Set(steps.filter((step, place) => changesValue(step) || !isUnwanted(place)));
-  const witnesses = new Witnesses(left);
-  // In order of starts. The removal of a step relies on steps that start after it ended, and those are still
-  // there.
-  for (let place = from; place < Math.min(to, steps.length); place++) {
-    const step = steps[place];
-    if (step !== undefined && left.has(step) && !witnesses.mayNotice(step, left)) left.delete(step);
-  }
-  return [...left];
+/** True when the step writes something, but only if it finds what it demands. */
+export function hasDemand({ ways: [way = [], other] }: Step): boolean {
+  const demands = way.some(({ requires, excludes, tally, adds, sets }) => {
+    return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
+  });
+  return demands && other === undefined && way.some(writes);
+}
+
+/** The step with its effects but without its demands. An order that meets a demand is also one without it. */
+export function effectOf(step: Step): Step {
+  const ways = step.ways.map((way) => {
+    return way
+      .filter(writes)
+      .map(({ key, sets, appends, adds }) =>
+        makeMove(key, sets === undefined ? { appends, adds } : { sets }),
+      );
+  });
+  return { ...step, ways };
 }
 
 /**
- * Knows which steps could notice a write, and what may have hidden the write from them. Takes the remaining
- * steps in order of their starts.
+ * The steps without the moves that concern the `dropped` keys. What happens on one key decides nothing on
+ * another, once it is known which branch a transaction took. Where that is not known, both are allowed after the
+ * removal.
  */
-export class Witnesses {
-  /** By value, the steps that demand it. */
-  private readonly demanding: Map<Value, Noticers>;
-  /** Steps that can tell one value from another without demanding it. */
-  private readonly onlookers: Noticers;
-  private readonly hasExclusions: boolean;
-  /** By value, the steps that set it, in order of their ends. */
-  private readonly sources: Map<Value, Step[]>;
-  /**
-   * Steps that surely set the value, in order of their starts. `setterEnds` has, for each place, the earliest
-   * end from there on.
-   */
-  private readonly setters: readonly Step[];
-  private readonly setterEnds: readonly number[];
-
-  constructor(steps: ReadonlySet<Step>) {
-    const all = [...steps];
-    const demanding = groupBy(all, (step) => step.requires);
-    this.demanding = new Map([...demanding].map(([value, group]) => [value, new Noticers(group)]));
-    this.onlookers = new Noticers(
-      all.filter((step) => step.excludes !== undefined || step.appends !== undefined),
+export function withoutKeys(steps: readonly Step[], dropped: ReadonlySet<number>): Step[] {
+  return steps.flatMap((step) => {
+    const ways = step.ways.map((way) =>
+      way.filter((move) => !keysOfMove(move).some((key) => dropped.has(key))),
     );
-    this.hasExclusions = all.some((step) => step.excludes !== undefined);
-    this.sources = groupBy(all, (step) => (changesValue(step) ? step.sets : undefined));
-    for (const sources of this.sources.values()) sources.sort((a, b) => a.end - b.end);
-    this.setters = all.filter((step) => step.sets !== undefined && step.end !== Number.POSITIVE_INFINITY);
-    this.setterEnds = runningFromEnd(this.setters, (step) => step.end);
+    return ways.some((way) => way.length > 0) ? { ...step, ways } : [];
+  });
+}
+
+/**
+ * The steps without those between places `from` and `to` that change nothing, or whose changes no step can
+ * notice. `steps` are in order of their starts. The last write of each value stays even then: readers of the
+ * piece want to see where the value came from, and that it was overwritten.
+ */
+export function withoutUnnoticed(steps: readonly Step[], from: number, to: number): Step[] {
+  const left = new Set(steps.filter((step, place) => place < from || place >= to || changesAnything(step)));
+  const byKey = groupBy([...left].flatMap(usesOf), ({ key }) => key);
+  const witnesses = new Map<number, Witnesses>();
+  const isNoticed = (use: Use) => {
+    return (
+      changes(use) &&
+      obtain(witnesses, use.key, () => new Witnesses(byKey.get(use.key) ?? [])).mayNotice(use, left)
+    );
+  };
+  // In order of starts. The removal of a step relies on steps that start after it ended, and those are still
+  // there.
+  for (const step of steps.slice(from, to))
+    if (left.has(step) && !usesOf(step).some(isNoticed)) left.delete(step);
+  return [...left];
+}
+
+/** Knows which uses of one key could notice a write, and what may have hidden the write from them. */
+class Witnesses {
+  /** By value, the uses that demand it. */
+  private readonly demanding = new Map<Value, Spans>();
+  /** Uses that can tell one value from another without demanding it. */
+  private readonly onlookers: Spans;
+  private readonly noticesAnyAppend: boolean;
+  /** By value, the uses that set it, in order of their ends. */
+  private readonly sources: Map<Value, Use[]>;
+  /** Uses that surely set a value. */
+  private readonly setters: Spans;
+
+  constructor(uses: readonly Use[]) {
+    for (const [value, group] of groupBy(uses, (use) => use.requires))
+      this.demanding.set(value, new Spans(group));
+    this.onlookers = new Spans(uses.filter(({ looks, appends }) => looks || appends !== undefined));
+    this.noticesAnyAppend = uses.some(({ looks }) => looks) || this.demanding.size > DEMANDED_MAX;
+    this.sources = groupBy(
+      sortedBy(uses.filter(changes), ({ end }) => end),
+      ({ sets }) => sets,
+    );
+    this.setters = new Spans(uses.filter((use) => use.sets !== undefined && isKnown(use)));
   }
 
-  /** True when any step could notice that `write` took effect. In doubt it returns true. */
-  mayNotice(write: Step, left: ReadonlySet<Step>): boolean {
-    if (write.sets === undefined) return this.mayNoticeAppend(write);
-    // Steps that start after this time cannot find what was written, because another write was done since.
-    const hiddenAfter = this.setterEnds[firstAfter(this.setters, write.end)] ?? Number.POSITIVE_INFINITY;
-    if (this.onlookers.anyBetween(write.start, hiddenAfter)) return true;
-    const group = this.demanding.get(write.sets);
-    if (group === undefined) return false;
-    if (group.anyBetween(write.start, hiddenAfter)) return true;
-    const firstEnd = group.firstEndAfter(hiddenAfter);
-    return firstEnd !== undefined && !this.isRepeated(write, firstEnd, left);
-  }
-
-  /**
-   * Every later step finds the appended text, unless the value was set anew. Then the append might as well be
-   * missing.
-   */
-  private mayNoticeAppend({ appends = '' }: Step): boolean {
-    if (appends === '' || this.hasExclusions || this.demanding.size > DEMANDED_MAX) return true;
-    return [...this.demanding.keys()].some((value) => value?.includes(appends) === true);
-  }
-
-  /** True when another write of the same value is left that ends no earlier and starts before `time`. */
-  private isRepeated(write: Step, time: number, left: ReadonlySet<Step>): boolean {
-    const sources = this.sources.get(write.sets ?? null) ?? [];
-    for (let i = sources.length - 1; i >= 0; i--) {
-      const other = sources[i] as Step;
-      if (other.end < write.end) return false;
-      if (other !== write && left.has(other) && other.start <= time) return true;
+  /** True when any step could notice that a write took effect. In doubt it returns true. */
+  mayNotice({ step, start, end, sets, appends = '' }: Use, left: ReadonlySet<Step>): boolean {
+    if (sets === undefined) {
+      // Every later step finds the appended text, unless the value was set anew. Then the append might as well
+      // be missing.
+      return (
+        appends === '' ||
+        this.noticesAnyAppend ||
+        [...this.demanding.keys()].some((value) => value?.includes(appends))
+      );
     }
-    return false;
+    // Steps that start after this time cannot find what was written, because another write was done since.
+    const hiddenAfter = this.setters.firstEndAfter(end);
+    const demanding = this.demanding.get(sets);
+    if (this.onlookers.countBetween(start, hiddenAfter) > 0 || demanding?.countBetween(start, hiddenAfter))
+      return true;
+    if (!demanding?.countAfter(hiddenAfter)) return false;
+    // It stays unless another write of the value is left that ends no earlier and starts in time.
+    const firstEnd = demanding.firstEndAfter(hiddenAfter);
+    const other = this.sources.get(sets)?.findLast((each) => {
+      return each.end < end || (each.step !== step && left.has(each.step) && each.start <= firstEnd);
+    });
+    return other === undefined || other.end < end;
   }
 }
 
-/** Steps that could notice a write, sorted to answer two questions. */
-class Noticers {
-  /**
-   * In order of starts. `latestEnds` has the latest end up to each place, `earliestEnds` the earliest end
-   * from it on.
-   */
-  private readonly steps: readonly Step[];
-  private readonly latestEnds: readonly number[];
-  private readonly earliestEnds: readonly number[];
+/** Stretches of time, sorted to answer questions quickly. Histories are long, and it is asked often. */
+export class Spans {
+  private readonly byStart: readonly Timed[];
+  private readonly byEnd: readonly Timed[];
+  /** For each place in the order of starts, the earliest end from there on. */
+  private readonly firstEnds: readonly number[];
+  /** For each place in the order of ends, the latest start up to there. */
+  private readonly lastStarts: readonly number[];
 
-  constructor(steps: readonly Step[]) {
-    this.steps = steps;
-    let latest = Number.NEGATIVE_INFINITY;
-    this.latestEnds = steps.map(({ end }) => (latest = Math.max(latest, end)));
-    this.earliestEnds = runningFromEnd(steps, (step) => step.end);
+  constructor(spans: readonly Timed[]) {
+    this.byStart = sortedBy(spans, ({ start }) => start);
+    this.byEnd = sortedBy(spans, ({ end }) => end);
+    this.firstEnds = leastFrom(this.byStart.map(({ end }) => end));
+    this.lastStarts = mostUpTo(this.byEnd.map(({ start }) => start));
   }
 
-  /** True when any step ends at `from` or later and starts at `to` or earlier. */
-  anyBetween(from: number, to: number): boolean {
-    const last = firstAfter(this.steps, to) - 1;
-    return last >= 0 && (this.latestEnds[last] as number) >= from;
+  /** How many start after `time`. */
+  countAfter(time: number): number {
+    return this.byStart.length - this.begunBy(time);
   }
 
-  /** The earliest end of the steps that start after `time`. */
-  firstEndAfter(time: number): number | undefined {
-    return this.earliestEnds[firstAfter(this.steps, time)];
+  /** How many touch the time between `from` and the later `to`. */
+  countBetween(from: number, to: number): number {
+    return this.begunBy(to) - this.overBefore(from);
   }
-}
 
-function groupBy(steps: readonly Step[], value: (step: Step) => Value | undefined): Map<Value, Step[]> {
-  const groups = new Map<Value, Step[]>();
-  for (const step of steps) {
-    const name = value(step);
-    if (name === undefined) continue;
-    const group = groups.get(name);
-    if (group === undefined) groups.set(name, [step]);
-    else group.push(step);
+  /** The earliest end of those that start after `time`, or Infinity. */
+  firstEndAfter(time: number): number {
+    return this.firstEnds[this.begunBy(time)] ?? Infinity;
   }
-  return groups;
-}
 
-/** For each place, the smallest measure of the steps from there on. */
-function runningFromEnd(steps: readonly Step[], measure: (step: Step) => number): number[] {
-  const least = steps.map(measure);
-  for (let i = least.length - 2; i >= 0; i--) least[i] = Math.min(least[i] as number, least[i + 1] as number);
-  return least;
-}
+  /** The latest start of those that were over before `time`. */
+  lastStartBefore(time: number): number | undefined {
+    return this.lastStarts[this.overBefore(time) - 1];
+  }
 
-/** The place of the first step that starts after `time`. `steps` are in order of their starts. */
-function firstAfter(steps: readonly Step[], time: number): number {
-  return countWhile(steps, ({ start }) => start <= time);
+  private begunBy(time: number): number {
+    return countWhile(this.byStart, ({ start }) => start <= time);
+  }
+
+  private overBefore(time: number): number {
+    return countWhile(this.byEnd, ({ end }) => end < time);
+  }
 }

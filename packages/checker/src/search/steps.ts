@@ -1,112 +1,133 @@
 /**
- * A step: what an operation demands of one key's value, and what it does to it. A scan becomes a read of
- * every key under its prefix, including absent ones. The deletion of a prefix becomes a delete of each key.
- * Transactions and additions are no steps (partition.ts).
+ * A step: what an operation demands of a group of keys at one moment, and what it does to them. Keys are places
+ * in their group. Most groups have one key, and most steps one move. partition.ts makes steps; state.ts runs
+ * them.
  */
-import type { EntryRead, Operation, Value } from '../history/operation.js';
-import { compareBytes } from '../history/text.js';
-import type { Timed } from './timing.js';
+import type { Compare, Value } from '../history/operation.js';
+import { distinct } from '../lists.js';
 
-/** Fields that do not apply are undefined. */
+export interface Timed {
+  readonly start: number;
+  /** Infinity when it is open: it may take effect at any time after its start, or never. */
+  readonly end: number;
+}
+
 export interface Step extends Timed {
   /** Index of the operation in the history. */
   readonly operation: number;
+  /** The revision that the client was told. The search tries this place first, and others after it. */
+  readonly revision: number | undefined;
+  /** The ways in which it may have taken effect. Several only for an open transaction. */
+  readonly ways: readonly Way[];
+}
+
+/** Moves are done one after the other, and each sees what the ones before left. */
+export type Way = readonly Move[];
+
+/** Demands, then effects. Fields that do not apply are undefined. */
+export interface Move {
+  key: number;
   /** The value must be this one. */
-  readonly requires: Value | undefined;
+  requires: Value | undefined;
   /** The value must not be this one. */
-  readonly excludes: Value | undefined;
-  /** The value becomes this one. */
-  readonly sets: Value | undefined;
+  excludes: Value | undefined;
+  /** A demand that no single value expresses. It has its own keys. */
+  tally: Tally | undefined;
+  /** The value becomes this one. With `adds`, the sum must be this one. */
+  sets: Value | undefined;
   /** This text is appended to the value. */
-  readonly appends: string | undefined;
+  appends: string | undefined;
+  /** This integer is added to the value, which must be an integer or absent. */
+  adds: string | undefined;
 }
 
-export type Demand = Partial<Pick<Step, 'requires' | 'excludes' | 'sets' | 'appends'>>;
-
-/** Calls `add` for each key that the operation concerns. */
-export function demandsOf(
-  operation: Operation,
-  keysUnder: (prefix: string) => readonly string[],
-  add: (key: string, demand: Demand) => void,
-): void {
-  if (operation.outcome === 'fail') return;
-  const known = operation.outcome === 'ok';
-  switch (operation.op) {
-    case 'get':
-      if (known && operation.value !== undefined) add(operation.key, { requires: operation.value });
-      return;
-    case 'put':
-      add(operation.key, { sets: operation.value });
-      return;
-    case 'append':
-      add(operation.key, { appends: operation.value });
-      return;
-    case 'delete':
-      add(operation.key, deletion(known ? operation.deleted : undefined));
-      return;
-    case 'cas':
-      // With an unknown outcome only the swap counts. If it was not done, the operation might as well be
-      // missing.
-      if (known && operation.swapped === false) add(operation.key, { excludes: operation.expected });
-      else add(operation.key, { requires: operation.expected, sets: operation.value });
-      return;
-    case 'delete-prefix': {
-      const keys = keysUnder(operation.prefix);
-      // The number of deleted keys does not say which of several keys existed. counts.ts checks it.
-      const says = known && (keys.length === 1 || operation.deleted === 0);
-      const demand = deletion(says ? operation.deleted : undefined);
-      for (const key of keys) add(key, demand);
-      return;
-    }
-    case 'scan':
-      if (known) addReads(operation.entries ?? [], operation.limit, keysUnder(operation.prefix), add);
-      return;
-    case 'add':
-    case 'txn':
-      return;
-  }
+/** Of these compares, from `least` to `most` must hold. */
+export interface Tally {
+  readonly compares: readonly { readonly key: number; readonly compare: Compare }[];
+  readonly least: number;
+  readonly most: number;
 }
 
-function deletion(deleted: number | undefined): Demand {
-  if (deleted === undefined) return { sets: null };
-  return deleted === 0 ? { requires: null } : { excludes: null, sets: null };
+/** All moves have all fields, which keeps the search quick. */
+export function makeMove(
+  key: number,
+  { requires, excludes, tally, sets, appends, adds }: Partial<Move>,
+): Move {
+  return { key, requires, excludes, tally, sets, appends, adds };
 }
 
-/** Adds what a scan demands of all `keys` under its prefix, given the `entries` that it found. */
-export function addReads(
-  entries: readonly EntryRead[],
-  limit: number | undefined,
-  keys: readonly string[],
-  add: (key: string, demand: Demand) => void,
-): void {
-  const found = new Set<string>();
-  for (const { key, value } of entries) {
-    found.add(key);
-    add(key, { requires: value });
-  }
-  // A scan that reached its limit says nothing of the keys after its last entry.
-  const last = entries.at(-1)?.key;
-  const cutAfter = limit !== undefined && limit > 0 && entries.length >= limit ? last : undefined;
-  for (const key of keys) {
-    if (found.has(key)) continue;
-    if (cutAfter === undefined || compareBytes(key, cutAfter) < 0) add(key, { requires: null });
-  }
+export function isKnown({ end }: Timed): boolean {
+  return end !== Infinity;
 }
 
-export function makeStep(operation: Operation, index: number, demand: Demand): Step {
-  return {
-    operation: index,
-    ...timesOf(operation),
-    requires: demand.requires,
-    excludes: demand.excludes,
-    sets: demand.sets,
-    appends: demand.appends,
-  };
+export function writes({ sets, appends, adds }: Move): boolean {
+  return sets !== undefined || (appends ?? adds) !== undefined;
+}
+
+/** True when the move can leave another value than it found. A swap of a value for itself cannot. */
+export function changes(move: Move): boolean {
+  return move.sets === undefined ? writes(move) : move.sets !== move.requires;
+}
+
+export function changesAnything({ ways }: Step): boolean {
+  return ways.some((way) => way.some(changes));
+}
+
+export function keysOfMove({ key, tally }: Move): readonly number[] {
+  return tally?.compares.map((placed) => placed.key) ?? [key];
+}
+
+export function keysOf(steps: readonly Step[]): number[] {
+  return distinct(steps.flatMap(({ ways }) => ways.flat().flatMap(keysOfMove)));
 }
 
 /**
- * An operation with an unknown outcome stays open: it may take effect at any time after its start, or never.
+ * All that one way of a step does with one key, as if it were one move. It demands what must be there before
+ * the way, and leaves what is there after it. A value that depends on the one before counts as appending ''.
+ * `adds` is there if the way writes the key by additions alone.
  */
-export function timesOf({ start, end, outcome }: Operation): Timed {
-  return { start, end: outcome === 'ok' && end !== null ? end : Number.POSITIVE_INFINITY };
+export interface Use extends Move, Timed {
+  readonly step: Step;
+  readonly way: Way;
+  /** True when it can tell values apart in another way than by `requires`. */
+  looks: boolean;
+}
+
+/** One use for each way of the step and each key of that way. */
+export function usesOf(step: Step): Use[] {
+  const uses: Use[] = [];
+  for (const way of step.ways) {
+    // Most ways have one move on one key, and need no look-up.
+    const byKey = way.length > 1 || way[0]?.tally ? new Map<number, Use>() : undefined;
+    for (const move of way) {
+      for (const key of keysOfMove(move)) {
+        let use = byKey?.get(key);
+        if (use === undefined) uses.push((use = emptyUse(step, way, key)));
+        byKey?.set(key, use);
+        fold(use, move);
+      }
+    }
+  }
+  return uses;
+}
+
+function emptyUse(step: Step, way: Way, key: number): Use {
+  const { start, end } = step;
+  const { requires, excludes, tally, sets, appends, adds } = makeMove(key, {});
+  return { key, requires, excludes, tally, sets, appends, adds, step, way, start, end, looks: false };
+}
+
+function fold(use: Use, move: Move): void {
+  const { requires, excludes, tally, sets, appends, adds } = move;
+  const isUnwritten = !writes(use);
+  if (isUnwritten && use.requires === undefined) use.requires = requires;
+  if (isUnwritten && excludes !== undefined) use.excludes = excludes;
+  use.looks ||=
+    requires === undefined
+      ? excludes !== undefined || (tally ?? adds) !== undefined
+      : !isUnwritten || requires !== use.requires;
+  if (!writes(move)) return;
+  use.adds = isUnwritten ? adds : adds && use.adds && String(BigInt(use.adds) + BigInt(adds));
+  use.sets = sets;
+  use.appends = sets === undefined ? (appends ?? '') : undefined;
 }

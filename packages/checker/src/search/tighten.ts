@@ -1,6 +1,7 @@
 /**
- * Narrows the times of steps whose value can have only one source. If a single step can have set a value that
- * other steps demand, then:
+ * Makes the steps of a register easier to search. Values that no step compares with cannot be told apart, so they
+ * all become one. And the times of steps are narrowed where a value can have only one source. If a single step
+ * can have set a value that other steps demand, then:
  *
  * - The source took effect before each of them, even if its outcome is unknown. So it ends when the first of
  *   them ends.
@@ -14,21 +15,18 @@
  * and then little is left to search.
  */
 import type { Value } from '../history/operation.js';
-import type { Step } from './steps.js';
-import { countWhile } from './sorted.js';
+import { at, countWhile, least, most, obtain, sortedBy } from '../lists.js';
+import { changes, isKnown, makeMove, type Move, type Step } from './steps.js';
 
 /** Limits how often a value is looked at again, on average. More would do no harm. */
 const LOOKS_PER_STEP = 20;
-
-/** Returns the steps with narrowed times, or undefined when they cannot be ordered. */
-export function tighten(steps: readonly Step[], initial: Value): readonly Step[] | undefined {
-  if (steps.some((step) => step.appends !== undefined)) return steps;
-  return new Tightening(steps, initial).run();
-}
+/** Stands for all values that no step compares with. Half a surrogate pair is no value (text.ts). */
+const UNSEEN = '\ud800';
 
 /** A step whose times are being narrowed. */
 interface Span {
   readonly step: Step;
+  readonly move: Move;
   start: number;
   end: number;
 }
@@ -40,130 +38,110 @@ interface Place {
   readonly demanders: Span[];
 }
 
-class Tightening {
-  private readonly spans: readonly Span[];
-  private readonly places = new Map<Value, Place>();
-  private readonly waiting = new Set<Place>();
-  private readonly byStart: readonly Span[];
-  private readonly byEnd: readonly Span[];
+/** Returns the simpler steps, or undefined when they cannot be ordered. */
+export function tighten(steps: readonly Step[], initial: Value): readonly Step[] | undefined {
+  const spans = steps.map((step) => ({
+    step,
+    move: at(at(step.ways, 0), 0),
+    start: step.start,
+    end: step.end,
+  }));
+  if (spans.some(({ move }) => move.appends !== undefined)) return steps;
+  if (!narrowAll(spans, initial)) return undefined;
+  const compared = new Set(
+    spans.map(({ move }) => (move.requires === undefined ? move.excludes : move.requires)),
+  );
+  const hasExclusions = spans.some(({ move }) => move.excludes !== undefined);
+  const simpler: Step[] = [];
+  for (const { step, move, start, end } of spans) {
+    const isUnseen = move.sets !== undefined && !compared.has(move.sets);
+    // No step could notice such an open step.
+    if (isUnseen && end === Infinity && !hasExclusions) continue;
+    const ways = isUnseen ? [[makeMove(0, { ...move, sets: UNSEEN })]] : step.ways;
+    simpler.push({ start, end, operation: step.operation, revision: step.revision, ways });
+  }
+  return simpler;
+}
 
-  constructor(
-    steps: readonly Step[],
-    private readonly initial: Value,
-  ) {
-    this.spans = steps.map((step) => ({ step, start: step.start, end: step.end }));
-    this.byStart = [...this.spans].sort((a, b) => a.step.start - b.step.start);
-    this.byEnd = this.spans
-      .filter(({ end }) => end !== Number.POSITIVE_INFINITY)
-      .sort((a, b) => a.step.end - b.step.end);
-    for (const span of this.spans) {
-      const { sets, requires } = span.step;
-      if (sets !== undefined && sets !== requires) this.place(sets).sources.push(span);
-      if (requires !== undefined && span.end !== Number.POSITIVE_INFINITY) {
-        this.place(requires).demanders.push(span);
-      }
-    }
+/** Narrows the spans. Returns false when they cannot be ordered. */
+function narrowAll(spans: readonly Span[], initial: Value): boolean {
+  const byStart = sortedBy(spans, ({ start }) => start);
+  const byEnd = sortedBy(spans.filter(isKnown), ({ end }) => end);
+  const places = new Map<Value, Place>();
+  const placeOf = (value: Value) =>
+    obtain(places, value, (): Place => ({ value, sources: [], demanders: [] }));
+  for (const span of spans) {
+    const { sets, requires } = span.move;
+    if (sets !== undefined && changes(span.move)) placeOf(sets).sources.push(span);
+    if (requires !== undefined && isKnown(span)) placeOf(requires).demanders.push(span);
+  }
+  const waiting = new Set(places.values());
+  let isPossible = true;
+
+  /** Limits a span to the time from `start` to `end`, and marks the values that this concerns. */
+  function limit(span: Span, start: number, end: number): void {
+    if (start <= span.start && span.end <= end) return;
+    const { requires, sets } = span.move;
+    const isNowKnown = !isKnown(span) && end < Infinity;
+    if (isNowKnown && requires !== undefined && requires !== sets) placeOf(requires).demanders.push(span);
+    span.start = Math.max(span.start, start);
+    span.end = Math.min(span.end, end);
+    for (const value of [requires, sets]) if (value !== undefined) waiting.add(placeOf(value));
+    if (span.start > span.end) isPossible = false;
   }
 
-  run(): readonly Step[] | undefined {
-    for (const place of this.places.values()) this.waiting.add(place);
-    let looks = LOOKS_PER_STEP * this.spans.length;
-    for (const place of this.waiting) {
-      if (looks-- === 0) break;
-      this.waiting.delete(place);
-      if (!this.narrow(place)) return undefined;
+  /** Narrows the steps around a value that has one source. No `source`: the key begins with it. */
+  function narrow({ value, sources: [source], demanders }: Place): void {
+    if (source !== undefined) {
+      limit(
+        source,
+        -Infinity,
+        least(demanders, ({ end }) => end),
+      );
+      for (const span of demanders) limit(span, source.start, Infinity);
     }
-    return this.spans.map(({ step, start, end }) => {
-      return start === step.start && end === step.end ? step : { ...step, start, end };
-    });
-  }
-
-  private place(value: Value): Place {
-    let place = this.places.get(value);
-    if (place === undefined) {
-      place = { value, sources: [], demanders: [] };
-      this.places.set(value, place);
-    }
-    return place;
-  }
-
-  /** Narrows the steps around one value. Returns false when they cannot be ordered. */
-  private narrow({ value, sources, demanders }: Place): boolean {
-    if (demanders.length === 0) return true;
-    const [source] = sources;
-    const isInitial = value === this.initial;
-    if (sources.length + (isInitial ? 1 : 0) !== 1) return isInitial || sources.length > 0;
-    if (source !== undefined && !this.putBefore(source, demanders)) return false;
-    const swaps = demanders.filter(({ step }) => step.sets !== undefined && step.sets !== value);
-    const [swap] = swaps;
+    const [swap, second] = demanders.filter(({ move }) => changes(move));
+    if (second !== undefined) isPossible = false;
+    const to = most(demanders, ({ start }) => start);
     if (swap !== undefined) {
-      const others = demanders.filter((span) => span !== swap);
-      if (swaps.length > 1 || !this.putAfter(swap, others)) return false;
+      limit(swap, to, Infinity);
+      for (const span of demanders) limit(span, -Infinity, swap.end);
     }
-    return this.keepClear(value, source, demanders);
+    // The value is present from `from` to `to`. Steps that show another one move out of that time.
+    const from = source?.end ?? -Infinity;
+    const isInTheWay = ({ move }: Span, time: number) => from < time && time < to && showsOther(move, value);
+    for (const span of between(byStart, 'start', from, to))
+      if (isInTheWay(span, span.start)) limit(span, to, Infinity);
+    for (const span of between(byEnd, 'end', from, to))
+      if (isInTheWay(span, span.end)) limit(span, -Infinity, from);
   }
 
-  /** Moves steps that show another value out of the time in which `value` is present. */
-  private keepClear(value: Value, source: Span | undefined, demanders: readonly Span[]): boolean {
-    const firstEnd = demanders.reduce(
-      (earliest, { end }) => Math.min(earliest, end),
-      Number.POSITIVE_INFINITY,
-    );
-    const from = source === undefined ? Number.NEGATIVE_INFINITY : Math.min(firstEnd, source.end);
-    const to = demanders.reduce((latest, { start }) => Math.max(latest, start), Number.NEGATIVE_INFINITY);
-    if (from >= to) return true;
-    const isBetween = (time: number) => from < time && time < to;
-    for (let i = countWhile(this.byStart, ({ step }) => step.start <= from); ; i++) {
-      const span = this.byStart[i];
-      if (span === undefined || span.step.start >= to) break;
-      if (showsOther(span.step, value) && isBetween(span.start) && !this.set(span, to, span.end))
-        return false;
-    }
-    for (let i = countWhile(this.byEnd, ({ step }) => step.end <= from); ; i++) {
-      const span = this.byEnd[i];
-      if (span === undefined || span.step.end >= to) break;
-      if (showsOther(span.step, value) && isBetween(span.end) && !this.set(span, span.start, from))
-        return false;
-    }
-    return true;
+  let looks = LOOKS_PER_STEP * spans.length;
+  for (const place of waiting) {
+    if (looks-- === 0 || !isPossible) break;
+    waiting.delete(place);
+    if (place.demanders.length === 0) continue;
+    const origins = place.sources.length + Number(place.value === initial);
+    if (origins === 0) return false;
+    if (origins === 1) narrow(place);
   }
+  return isPossible;
+}
 
-  private putBefore(source: Span, demanders: readonly Span[]): boolean {
-    const end = demanders.reduce((earliest, span) => Math.min(earliest, span.end), Number.POSITIVE_INFINITY);
-    return (
-      this.set(source, source.start, end) && demanders.every((span) => this.set(span, source.start, span.end))
-    );
-  }
-
-  private putAfter(swap: Span, others: readonly Span[]): boolean {
-    const start = others.reduce((latest, span) => Math.max(latest, span.start), Number.NEGATIVE_INFINITY);
-    return this.set(swap, start, swap.end) && others.every((span) => this.set(span, span.start, swap.end));
-  }
-
-  /**
-   * Limits a span to the time from `start` to `end`, and marks the values that this concerns. Returns false
-   * when nothing is left of the span.
-   */
-  private set(span: Span, start: number, end: number): boolean {
-    const newStart = Math.max(span.start, start);
-    const newEnd = Math.min(span.end, end);
-    if (newStart === span.start && newEnd === span.end) return true;
-    const { requires, sets } = span.step;
-    const isNowKnown = span.end === Number.POSITIVE_INFINITY && newEnd !== Number.POSITIVE_INFINITY;
-    if (isNowKnown && requires !== undefined && requires !== sets) this.place(requires).demanders.push(span);
-    span.start = newStart;
-    span.end = newEnd;
-    if (requires !== undefined) this.waiting.add(this.place(requires));
-    if (sets !== undefined) this.waiting.add(this.place(sets));
-    return newStart <= newEnd;
-  }
+/** Of spans that are sorted by their original starts or ends, those that have it between two times. */
+function between(sorted: readonly Span[], side: 'start' | 'end', from: number, to: number): readonly Span[] {
+  if (from >= to) return [];
+  return sorted.slice(
+    countWhile(sorted, ({ step }) => step[side] <= from),
+    countWhile(sorted, ({ step }) => step[side] < to),
+  );
 }
 
 /**
- * True when the step shows that another value was present just before or after it, and `value` at neither
+ * True when the move shows that another value was present just before or after it, and `value` at neither
  * time.
  */
-function showsOther({ requires, excludes, sets }: Step, value: Value): boolean {
+function showsOther({ requires, excludes, sets }: Move, value: Value): boolean {
   if (requires === value || sets === value) return false;
   return requires !== undefined || sets !== undefined || excludes === value;
 }

@@ -1,0 +1,91 @@
+/** What was written and what was read, as far as the answers say, for the checks that need no search. */
+import { actionsOf, mayChange, takenRevision, valueLeft } from '../history/actions.js';
+import { type Answer, type History, initialOf, type Operation, type Value } from '../history/operation.js';
+import { nameOperation } from '../history/wording.js';
+import { groupBy, obtain } from '../lists.js';
+
+/** A write of a key that was done, or may have been. */
+export interface Write {
+  readonly key: string;
+  /** See valueLeft. */
+  readonly value: Value | undefined;
+  readonly operation: Operation;
+  readonly index: number;
+  /** The revision that it took, if the client was told. */
+  readonly revision: number | undefined;
+}
+
+/** Adds the writes of an operation to `writes`. Deletions of prefixes are not included. */
+export function writesOf(operation: Operation, index: number, writes: Write[] = []): Write[] {
+  const revision = takenRevision(operation);
+  for (const told of actionsOf(operation)) {
+    if ('key' in told.action && mayChange(told))
+      writes.push({ key: told.action.key, value: valueLeft(told), operation, index, revision });
+  }
+  return writes;
+}
+
+/** The writes of each key, in the order of the history. */
+export function writesByKey(history: History): Map<string, Write[]> {
+  const writes: Write[] = [];
+  history.operations.forEach((operation, index) => writesOf(operation, index, writes));
+  return groupBy(writes, ({ key }) => key);
+}
+
+/**
+ * Returns a look-up for the only operation that can have written what was read. It knows none for the value that
+ * keys begin with, and for keys whose values depend on what was there before.
+ */
+export function soleWriters(
+  history: History,
+  byKey: ReadonlyMap<string, Write[]>,
+): (reading: Reading) => Write | undefined {
+  const isComputed = ({ value, operation }: Write) => {
+    const calls = operation.op === 'txn' ? [...operation.success, ...operation.failure] : [operation];
+    return value === undefined || calls.some(({ op }) => op === 'add');
+  };
+  const byValue = new Map<string, Map<Value, Write[]>>();
+  return ({ key, value }) => {
+    const ofKey = byKey.get(key) ?? [];
+    const writes = obtain(byValue, key, () =>
+      groupBy(ofKey.some(isComputed) ? [] : ofKey, (write) => write.value),
+    ).get(value);
+    const isSole = value !== initialOf(history) && writes?.[0]?.index === writes?.at(-1)?.index;
+    return isSole ? writes?.[0] : undefined;
+  };
+}
+
+/** A read of an entry that exists, by a client or at the end. */
+export interface Reading {
+  readonly key: string;
+  readonly value: string;
+  readonly modRevision: number | undefined;
+  readonly version: number | undefined;
+  /** Index of the operation, or -1 for a final read. */
+  readonly index: number;
+  /** Infinity for a final read. */
+  readonly start: number;
+  readonly end: number;
+  /** Names the read in a sentence. A function, because few reads are named and the name is long. */
+  readonly name: () => string;
+}
+
+/** What clients read in the order of the history, then the final reads. */
+export function readingsOf(history: History): Reading[] {
+  const readings: Reading[] = [];
+  const note = (key: string, { value, modRevision, version }: Answer, index: number, name: () => string) => {
+    const { start = Infinity, end } = history.operations[index] ?? {};
+    if (typeof value === 'string')
+      readings.push({ key, value, modRevision, version, index, start, end: end ?? Infinity, name });
+  };
+  history.operations.forEach((operation, index) => {
+    const name = () => nameOperation(history, index);
+    for (const { action, result } of actionsOf(operation)) {
+      if (action.op === 'get') note(action.key, result, index, name);
+      else for (const entry of result.entries ?? []) note(entry.key, entry, index, name);
+    }
+  });
+  for (const read of history.finals ?? [])
+    note(read.key, read, -1, () => `what replica ${read.replica} holds in the end`);
+  return readings;
+}

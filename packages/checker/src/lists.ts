@@ -1,0 +1,69 @@
+/** Small tools for lists. They spread no list into arguments, because a history can be too long for that. */
+
+/** Reads a list whose bounds the calling code guarantees. */
+export function at<T>(items: ArrayLike<T>, index: number): T {
+  return items[index] as T;
+}
+
+/** The number of leading items for which `holds` is true. It must be false for all items after them. */
+export function countWhile<T>(items: ArrayLike<T>, holds: (item: T) => boolean): number {
+  let low = 0;
+  let high = items.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (holds(items[middle] as T)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** The value of `name` in `map`. If there is none, `make` makes it. */
+export function obtain<K, V>(map: Map<K, V>, name: K, make: () => V): V {
+  let value = map.get(name);
+  if (value === undefined) map.set(name, (value = make()));
+  return value;
+}
+
+/** Groups items by a name, in their order. Items without a name are left out. */
+export function groupBy<T, K>(items: Iterable<T>, nameOf: (item: T) => K | undefined): Map<K, T[]> {
+  const groups = new Map<K, T[]>();
+  for (const item of items) {
+    const name = nameOf(item);
+    if (name !== undefined) obtain(groups, name, () => []).push(item);
+  }
+  return groups;
+}
+
+/** A sorted copy. Items of equal measure keep their order. */
+export function sortedBy<T>(items: readonly T[], measure: (item: T) => number): T[] {
+  return items.toSorted((a, b) => measure(a) - measure(b));
+}
+
+/** The least measure, or Infinity if there are no items. */
+export function least<T>(items: readonly T[], measure: (item: T) => number): number {
+  return items.reduce((result, item) => Math.min(result, measure(item)), Infinity);
+}
+
+/** The greatest measure, or -Infinity if there are no items. */
+export function most<T>(items: readonly T[], measure: (item: T) => number): number {
+  return -least(items, (item) => -measure(item));
+}
+
+/** For each place, the greatest of the numbers up to there. */
+export function mostUpTo(numbers: readonly number[]): number[] {
+  let greatest = -Infinity;
+  return numbers.map((number) => (greatest = Math.max(greatest, number)));
+}
+
+/** For each place, the least of the numbers from there on. */
+export function leastFrom(numbers: readonly number[]): number[] {
+  let smallest = Infinity;
+  return numbers
+    .toReversed()
+    .map((number) => (smallest = Math.min(smallest, number)))
+    .reverse();
+}
+
+export function distinct<T>(items: Iterable<T>): T[] {
+  return [...new Set(items)];
+}

@@ -1,0 +1,114 @@
+/**
+ * What the text and the HTML report share: their words, and the layout of a violation for a drawing. Each
+ * client has as many rows as it has overlapping operations. Each start and each end has a column. Columns are
+ * in order of time but not to scale, so that both bursts and pauses are readable.
+ */
+import type { FindingList, HistoryReport } from '../check.js';
+import { namedKeys } from '../history/actions.js';
+import type { History, Operation } from '../history/operation.js';
+import { wordKeys, wordTime } from '../history/wording.js';
+import type { Violation } from '../linearizability/linearizability.js';
+import { at, least, sortedBy } from '../lists.js';
+
+/** The lists of findings that are not empty, with their titles. */
+export function findingsOf({
+  lost,
+  repeated,
+  revisions,
+}: HistoryReport): (FindingList & { title: string })[] {
+  return [
+    { ...lost, title: 'Acknowledged writes lost' },
+    { ...repeated, title: 'Operations applied twice' },
+    { ...revisions, title: 'Revisions that do not fit' },
+  ].filter(({ count }) => count > 0);
+}
+
+export function headingOf({ keys, operations: { length }, minimal }: Violation): string {
+  const size = length === 1 ? 'one operation that cannot be' : `${length} operations in no order`;
+  return `${wordKeys(keys)}: ${size}${minimal ? '' : ', perhaps more than it takes'}`;
+}
+
+/** Says how an operation counts in a violation, if not as it was answered. */
+export function notesOn(
+  operation: Operation,
+  index: number,
+  violation: Violation,
+  open = 'had not ended yet',
+): string[] {
+  const notes = violation.open.includes(index) && operation.outcome === 'ok' ? [open] : [];
+  if (violation.effectOnly.includes(index)) notes.push('only its effect counts here');
+  return notes;
+}
+
+/** The start and the end of an operation. An unknown one has no end. */
+export function timesOf({ start, end, outcome }: Operation): string[] {
+  return [start, outcome === 'unknown' ? null : end].map(wordTime);
+}
+
+export interface Bar {
+  readonly operation: Operation;
+  /** Index of the operation in the history. */
+  readonly index: number;
+  readonly from: number;
+  /** Infinity when the operation never ended, or its end does not count. */
+  readonly to: number;
+  readonly role: 'culprit' | 'piece' | 'context';
+}
+
+export interface Row {
+  readonly client: string;
+  readonly bars: Bar[];
+}
+
+export interface Timeline {
+  readonly rows: readonly Row[];
+  /** The time of each column. */
+  readonly times: readonly number[];
+}
+
+/** Lays out `piece`, which are operations of the violation, and the further operations in `context`. */
+export function makeTimeline(
+  history: History,
+  violation: Violation,
+  piece: readonly number[],
+  context: readonly number[] = [],
+): Timeline {
+  const events = [...piece, ...context].flatMap((index) => {
+    const { start, end, outcome } = at(history.operations, index);
+    const isOpen = violation.open.includes(index) || outcome === 'unknown' || end === null;
+    return (isOpen ? [start] : [start, end]).map((time, side) => ({ time, side, index }));
+  });
+  events.sort((a, b) => a.time - b.time || a.side - b.side || a.index - b.index);
+  const rows: Row[] = [];
+  events.forEach(({ index, side }, from) => {
+    if (side > 0) return;
+    const operation = at(history.operations, index);
+    const last = events.findLastIndex((event) => event.index === index);
+    const role = index === violation.culprit ? 'culprit' : piece.includes(index) ? 'piece' : 'context';
+    const bar: Bar = { operation, index, from, to: last > from ? last : Infinity, role };
+    const { client } = operation;
+    const free = rows.find((row) => row.client === client && row.bars.every(({ to }) => to < from));
+    if (free === undefined) rows.push({ client, bars: [bar] });
+    else free.bars.push(bar);
+  });
+  rows.sort((a, b) => a.client.localeCompare(b.client, 'en', { numeric: true }));
+  return { rows, times: events.map(({ time }) => time) };
+}
+
+/**
+ * Finds other operations on the same keys that were under way between the first start and the last end of the
+ * violation.
+ */
+export function contextOf({ operations }: History, violation: Violation, count: number): readonly number[] {
+  const startOf = (index: number) => at(operations, index).start;
+  const first = least(violation.operations, startOf);
+  const last = at(operations, violation.culprit).end ?? Infinity;
+  const [keys, inPiece] = [new Set(violation.keys), new Set(violation.operations)];
+  const near = operations.flatMap((operation, index) => {
+    const isOfKey = operation.op !== 'scan' && namedKeys(operation).some((key) => keys.has(key));
+    const isNear = operation.start <= last && (operation.end ?? Infinity) >= first;
+    return isOfKey && isNear && !inPiece.has(index) ? [index] : [];
+  });
+  // The latest ones are closest to the culprit.
+  return sortedBy(near, startOf).slice(-count);
+}

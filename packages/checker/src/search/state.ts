@@ -1,0 +1,145 @@
+/**
+ * The values of all keys of a group. Runs ways on them, and takes them back.
+ *
+ * Two states have the same number exactly when all their values are equal. The number is the root of a tree
+ * over the keys, in which every node numbers the pair below it (hash consing). Changing a key renames only the
+ * nodes above it. So a change costs the logarithm of the number of keys.
+ */
+import type { Compare, Value } from '../history/operation.js';
+import { compareBytes, integerOf } from '../history/text.js';
+import { at } from '../lists.js';
+import type { Move, Tally, Way } from './steps.js';
+
+/** The largest number of values and nodes, and the largest total length of the values. */
+const NUMBERS_MAX = 8_000_000;
+const CHARACTERS_MAX = 200_000_000;
+/** Numbers are below this, so a pair of them fits exactly into a double. */
+const RADIX = 2 ** 26;
+
+export class State {
+  readonly values: Value[];
+  /** Changed keys and their values before the change. */
+  private readonly undo: { readonly key: number; readonly value: Value }[] = [];
+  /** Node 1 is the root. Nodes 2n and 2n + 1 are below node n. The values are the second half. */
+  private readonly nodes: Int32Array;
+  private readonly numbers = new Map<Value | number, number>();
+  private characters = 0;
+  /** Keys whose nodes are not renamed yet. */
+  private readonly stale: number[];
+
+  constructor(keys: number, initial: Value) {
+    this.values = Array.from({ length: keys }, () => initial);
+    this.nodes = new Int32Array(2 * keys);
+    this.stale = [...this.values.keys()];
+  }
+
+  /** Runs `way` if all its demands are met. Otherwise it does nothing and returns false. */
+  run(way: Way): boolean {
+    const { mark } = this;
+    for (const move of way) {
+      if (this.make(move)) continue;
+      this.backTo(mark);
+      return false;
+    }
+    return true;
+  }
+
+  /** The value that `way` would leave under `key`, or undefined if it cannot run now. */
+  after(way: Way, key: number): Value | undefined {
+    const { mark } = this;
+    const value = this.run(way) ? this.values[key] : undefined;
+    this.backTo(mark);
+    return value;
+  }
+
+  /** A mark to return to. It grows with every change. */
+  get mark(): number {
+    return this.undo.length;
+  }
+
+  backTo(mark: number): void {
+    while (this.undo.length > mark) {
+      const { key, value } = at(this.undo, this.undo.length - 1);
+      this.undo.pop();
+      this.set(key, value);
+    }
+  }
+
+  get number(): number {
+    const { nodes, values, stale } = this;
+    for (let key = stale.pop(); key !== undefined; key = stale.pop()) {
+      let node = values.length + key;
+      nodes[node] = this.numberOf(at(values, key));
+      while ((node >>>= 1) > 0)
+        nodes[node] = this.numberOf((nodes[2 * node] ?? 0) * RADIX + (nodes[2 * node + 1] ?? 0));
+    }
+    return nodes[1] ?? 0;
+  }
+
+  /** True when there are too many states, or too much text, to go on. */
+  get full(): boolean {
+    return this.numbers.size > NUMBERS_MAX || this.characters > CHARACTERS_MAX;
+  }
+
+  private make({ key, requires, excludes, tally, sets, appends, adds }: Move): boolean {
+    const value = this.values[key] as Value;
+    if ((requires !== undefined && value !== requires) || value === excludes) return false;
+    if (tally !== undefined) return this.mayHold(tally);
+    let left = appends === undefined ? sets : (value ?? '') + appends;
+    if (adds !== undefined) {
+      const present = integerOf(value);
+      if (present === undefined) return false;
+      left = String(present + BigInt(adds));
+      if (sets !== undefined && sets !== left) return false;
+    }
+    if (left !== undefined && left !== value) {
+      this.undo.push({ key, value });
+      this.set(key, left);
+    }
+    return true;
+  }
+
+  /** A compare whose answer is open may go either way. */
+  private mayHold({ compares, least, most }: Tally): boolean {
+    let [sure, possible] = [0, 0];
+    for (const { key, compare } of compares) {
+      const answer = holds(compare, at(this.values, key));
+      if (answer === true) sure++;
+      if (answer !== false) possible++;
+    }
+    return sure <= most && possible >= least;
+  }
+
+  private set(key: number, value: Value): void {
+    this.values[key] = value;
+    if (this.stale.at(-1) !== key) this.stale.push(key);
+  }
+
+  private numberOf(thing: Value | number): number {
+    const known = this.numbers.get(thing);
+    if (known !== undefined) return known;
+    if (typeof thing === 'string') this.characters += thing.length;
+    return this.numbers.set(thing, this.numbers.size).size - 1;
+  }
+}
+
+/**
+ * Says whether `compare` holds for a key with this value. The numbers of an existing key are unknown, except
+ * that all but the lease are at least 1. Returns undefined when that leaves the answer open.
+ */
+function holds(compare: Compare, value: Value): boolean | undefined {
+  if (compare.target === 'exists') return (value !== null) === compare.exists;
+  const { comparison } = compare;
+  /** `order` is below 0 when what the key has is less than the operand. */
+  const fits = (order: number) =>
+    comparison === '<' ? order < 0 : comparison === '>' ? order > 0 : (order === 0) === (comparison === '=');
+  if (compare.target === 'value') {
+    if (value === null) return comparison === '!=';
+    return fits(
+      comparison.endsWith('=') ? Number(value !== compare.value) : compareBytes(value, compare.value),
+    );
+  }
+  if (value === null) return fits(-compare.number);
+  const isSure = compare.number < 1 || (compare.number === 1 && comparison === '<');
+  return isSure && compare.target !== 'lease' ? fits(1) : undefined;
+}
