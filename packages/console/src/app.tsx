@@ -1,19 +1,30 @@
-/** The frame of the page: its header, who uses it, and the view that the address names. */
-import { useEffect } from 'preact/hooks';
+/** The frame of the page: its header, who uses it, its notices, and the view that the address names. */
+import { useSignal } from '@preact/signals';
+import { useEffect, useRef } from 'preact/hooks';
+import { asked, reach } from './api/call.js';
 import { ClusterView } from './cluster/cluster-view.js';
-import { Empty, Problem } from './parts/basics.js';
-import { HelpBubble } from './parts/help.js';
-import { LogIn } from './parts/log-in.js';
-import { Announcer, Notices } from './parts/notices.js';
-import { whileSeen } from './parts/visible.js';
-import { ThemeButton } from './parts/theme.js';
 import { CoordinationView } from './coordination/coordination-view.js';
 import { DataView } from './data/data-view.js';
+import { Button, Command, Empty, Field, Form, Help, type Parent, Problem } from './parts/basics.js';
+import { useUntilAborted } from './parts/hooks.js';
+import { ThemeButton } from './parts/theme.js';
+import { whileSeen } from './parts/visible.js';
 import { ProtocolView } from './protocol/protocol-view.js';
+import { isKept } from './reload/keep-page.js';
 import { LearnView } from './scenarios/learn-view.js';
-import { follow, problems } from './state/cluster.js';
+import {
+  askedId,
+  connection,
+  follow,
+  isKnown,
+  isOld,
+  leadership,
+  problems,
+  replicas,
+  servedBy,
+} from './state/cluster.js';
 import { hrefOf, route } from './state/route.js';
-import { isAdmin, logOut, session } from './state/session.js';
+import { isAdmin, session, showToken, tokenName } from './state/session.js';
 
 interface View {
   readonly name: string;
@@ -22,7 +33,7 @@ interface View {
   readonly show: () => preact.JSX.Element;
 }
 
-const VIEWS: readonly View[] = [
+const VIEWS: readonly [View, ...View[]] = [
   { name: 'cluster', title: 'Cluster', needsAdmin: false, show: ClusterView },
   { name: 'protocol', title: 'Protocol', needsAdmin: true, show: ProtocolView },
   { name: 'data', title: 'Data', needsAdmin: false, show: DataView },
@@ -39,24 +50,19 @@ export function App() {
 
 function Inside({ problem }: { readonly problem: string }) {
   const admin = isAdmin.value;
-  useEffect(() => {
-    const stop = new AbortController();
-    void whileSeen(stop.signal, follow);
-    return () => stop.abort();
-  }, [admin]);
+  useUntilAborted((signal) => whileSeen(signal, follow), [admin]);
   const offered = VIEWS.filter(({ needsAdmin }) => admin || !needsAdmin);
   const view = VIEWS.find(({ name }) => name === route.value.view) ?? VIEWS[0];
-  const isOffered = view !== undefined && offered.includes(view);
   useEffect(() => {
-    document.title = `${view?.title ?? ''} · kvd`;
+    document.title = `${view.title} · kvd`;
   }, [view]);
   return (
     <>
-      <Header views={offered} now={view?.name ?? ''} />
+      <Header views={offered} now={view.name} />
       <main id="main">
         <Notices />
         <Problem text={problem} />
-        {isOffered ? <view.show key={view.name} /> : <NeedsAdmin title={view?.title ?? ''} />}
+        {offered.includes(view) ? <view.show key={view.name} /> : <NeedsAdmin title={view.title} />}
       </main>
       <Announcer />
       <HelpBubble />
@@ -85,9 +91,9 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
         {views.map(({ name, title }) => (
           <a key={name} href={hrefOf(name)} aria-current={name === now ? 'page' : undefined}>
             {title}
-            {name === 'cluster' && alarms > 0 ? (
+            {name === 'cluster' && alarms > 0 && (
               <span class={isAlarm ? 'badge alarm' : 'badge warning'}>{alarms}</span>
-            ) : null}
+            )}
           </a>
         ))}
       </nav>
@@ -98,14 +104,151 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
 }
 
 function Who() {
-  const now = session.value;
-  if (now.phase !== 'in' || !now.auth.enabled) return null;
+  if (tokenName.value === undefined) return null;
   return (
     <span class="who">
-      {now.auth.name ?? ''}
-      <button type="button" class="quiet" onClick={() => void logOut()}>
+      {tokenName.value}
+      <Button class="quiet" onClick={() => void showToken('')}>
         Log out
-      </button>
+      </Button>
     </span>
   );
+}
+
+/** Asks for a token, where the cluster wants one. */
+function LogIn({ refusal }: { readonly refusal: string }) {
+  const text = useSignal('');
+  return (
+    <main class="log-in">
+      <Form onSend={() => showToken(text.value)}>
+        <h1>This cluster asks for a token</h1>
+        <label for="token">Token</label>
+        <Field id="token" type="password" autocomplete="off" autofocus placeholder="kvd_…" text={text} />
+        <Problem text={refusal} />
+        <button type="submit" class="main" disabled={text.value.trim() === ''}>
+          Log in
+        </button>
+        <Help>
+          You see and change what the token has a right to. This tab keeps it until it is closed. An admin
+          makes tokens:
+        </Help>
+        <Command text="kvctl token create NAME --read PREFIX" />
+      </Form>
+    </main>
+  );
+}
+
+// What the reader must know on every page: that what it shows is old, or comes from another replica than before.
+
+function Notices() {
+  if (reach.value === 'foreign')
+    return (
+      <Notice>
+        Another cluster has taken the address of this page. What you see is old. Load the page again to see
+        the other cluster.
+      </Notice>
+    );
+  if (connection.value === 'lost')
+    return <Notice>No replica answers. What you see is old. The page goes on as soon as one does.</Notice>;
+  return (
+    <>
+      {isOld.value && route.value.view !== 'cluster' && <Old />}
+      <MovedOn />
+    </>
+  );
+}
+
+/** Without a majority nothing is certain. The reader sees what one replica has, and what helps. */
+function Old() {
+  const alarm = problems.value.find(({ severity }) => severity === 'alarm');
+  return (
+    <Notice>
+      <b>This may be old.</b> Replica {askedId.value} hears no leader, so it shows what it has itself, and
+      nothing can be changed.{' '}
+      {alarm !== undefined && (
+        <>
+          {alarm.sentence} {alarm.command !== '' && <Command text={alarm.command} />}
+        </>
+      )}
+    </Notice>
+  );
+}
+
+/** Where the browser does not keep the page, the reader loads it from another replica. */
+function MovedOn() {
+  const isBack = replicas.value.get(servedBy.value)?.silent === false;
+  const { view, query } = route.value;
+  if (asked.value === '' || isBack) return null;
+  return (
+    <p class="moved-on" role="status">
+      Replica {servedBy.value}, which this page came from, is silent. The page goes on with replica{' '}
+      {askedId.value}.
+      {!isKept.value && (
+        <>
+          {' '}
+          To load it again,{' '}
+          <a href={`${asked.value}/${hrefOf(view, Object.fromEntries(query))}`}>open it there</a>.
+        </>
+      )}
+    </p>
+  );
+}
+
+/** Tells the users of screen readers that the leader is lost, and who leads next. */
+function Announcer() {
+  const leader = leadership.value?.leader ?? 0;
+  return (
+    <p class="for-readers" role="status">
+      {!isKnown.value || connection.value !== 'open'
+        ? ''
+        : leader === 0
+          ? 'No replica leads.'
+          : `Replica ${leader} leads.`}
+    </p>
+  );
+}
+
+function Notice({ children }: Parent) {
+  return (
+    <section class="lost" role="alert">
+      <p>{children}</p>
+    </section>
+  );
+}
+
+const GAP = 8;
+
+/** Shows the explanation of a word beside it, on hover, focus and touch. One place for all words, always on screen. */
+function HelpBubble() {
+  const bubble = useRef<HTMLDivElement>(null);
+  useUntilAborted((signal) => {
+    const hide = (): void => {
+      if (bubble.current !== null) bubble.current.hidden = true;
+    };
+    const show = ({ target }: Event): void => {
+      const word = target instanceof Element ? target.closest<HTMLElement>('[data-help]') : null;
+      const text = word?.dataset['help'] ?? '';
+      if (word === null || text === '' || bubble.current === null) hide();
+      else placeBubble(bubble.current, word, text);
+    };
+    const onKey = ({ key }: KeyboardEvent): void => {
+      if (key === 'Escape') hide();
+    };
+    document.addEventListener('mouseover', show, { signal });
+    document.addEventListener('focusin', show, { signal });
+    document.addEventListener('keydown', onKey, { signal });
+    document.addEventListener('scroll', hide, { signal, capture: true });
+  }, []);
+  return <div class="bubble" ref={bubble} hidden aria-hidden="true" />;
+}
+
+function placeBubble(bubble: HTMLDivElement, word: HTMLElement, text: string): void {
+  bubble.textContent = text;
+  bubble.hidden = false;
+  const at = word.getBoundingClientRect();
+  const { offsetWidth, offsetHeight } = bubble;
+  const isAbove = at.bottom + GAP + offsetHeight > innerHeight;
+  const left = Math.min(Math.max(GAP, at.left), innerWidth - offsetWidth - GAP);
+  bubble.style.left = `${left}px`;
+  bubble.style.top = `${isAbove ? at.top - offsetHeight - GAP : at.bottom + GAP}px`;
 }

@@ -2,7 +2,7 @@
 import { test } from 'tap';
 import { bytesField, bytesIn, bytesOf, encoded, shown, textOf } from '../src/api/bytes.js';
 import { insideOf, roomOf } from '../src/coordination/inside.js';
-import { editable, whyNoJson } from '../src/data/editable.js';
+import { editable, readJson, whyNoJson } from '../src/data/json-text.js';
 import {
   folderOf,
   isIn,
@@ -12,7 +12,6 @@ import {
   spanOf,
   spansWithin,
 } from '../src/state/key-range.js';
-import { readJson } from '../src/data/json-text.js';
 
 test('keys keep all their bytes on every way', async (t) => {
   for (const key of ['a/ä€𝄞', '', '\0', '<b>', '\ufeffa']) {

@@ -1,10 +1,8 @@
 /** Tests what the page makes of the steps of replicas: the board, the way of a request, and traces. */
 import { test } from 'tap';
-import { Board, furthest } from '../src/protocol/board.js';
-import { electionStory } from '../src/protocol/election-story.js';
-import { applyLine } from '../src/protocol/slot-line.js';
-import { isOver, storyOf } from '../src/protocol/story.js';
+import { applyLine, Board, electionStory, furthest } from '../src/protocol/board.js';
 import type { Step } from '../src/protocol/step.js';
+import { isOver, storyOf } from '../src/protocol/story.js';
 import { boardAt, readTrace } from '../src/protocol/trace.js';
 
 /** A put that replica 2 passes on to replica 1, which leads. The disk of replica 3 is held. */

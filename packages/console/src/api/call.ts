@@ -1,8 +1,12 @@
 /** Sends requests to the replica that this page asks, with the token of this tab. */
-import { bytesOf } from './bytes.js';
 import { signal as state } from '@preact/signals';
-import { author } from '../state/author.js';
-import { token } from '../state/token.js';
+import { kept } from '../parts/kept.js';
+import { bytesOf } from './bytes.js';
+
+/** The token of this tab. It is gone when the tab is closed. */
+export const token = kept('kvd-token', true);
+/** The name that the history gives to whoever changes something here. With tokens, it has the name of the token. */
+export const author = kept('kvd-author');
 
 /** The URL of the replica that this page asks. Empty: the one that served it. */
 export const asked = state('');
@@ -91,8 +95,7 @@ export async function call(path: string, options: CallOptions = {}): Promise<Res
 }
 
 export async function callJson<T>(path: string, options: CallOptions = {}): Promise<T> {
-  const answer: T = await (await call(path, options)).json();
-  return answer;
+  return (await call(path, options)).json();
 }
 
 async function errorOf(response: Response): Promise<ApiError> {
@@ -108,6 +111,11 @@ async function errorOf(response: Response): Promise<ApiError> {
 /** The sentence to show for whatever was thrown. */
 export function sentenceOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
+}
+
+/** True if the replica answered with this HTTP status (0: not at all), or with this code. */
+export function isRefusal(error: unknown, what: number | string): boolean {
+  return error instanceof ApiError && (error.status === what || error.code === what);
 }
 
 export function isAborted(error: unknown): boolean {

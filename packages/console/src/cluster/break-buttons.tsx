@@ -1,13 +1,14 @@
 /** Buttons that break a replica on purpose. Only clusters for trying on this machine have them. */
 import { signal, useSignal } from '@preact/signals';
-import { ApiError, sentenceOf } from '../api/call.js';
-import { Problem, Term } from '../parts/basics.js';
+import { isRefusal, sentenceOf } from '../api/call.js';
+import { Button, Problem, Term } from '../parts/basics.js';
+import { useAttempt } from '../parts/hooks.js';
 import { members, replicas } from '../state/cluster.js';
 import { type Fault, inflict, processOf } from '../state/local.js';
 
-type Button = readonly [fault: Fault, title: string, help: string];
+type FaultButton = readonly [fault: Fault, title: string, help: string];
 
-const FAULTS: Readonly<Record<string, readonly Button[]>> = {
+const FAULTS: Readonly<Record<string, readonly FaultButton[]>> = {
   running: [
     ['kill', 'Kill', 'End its process at once, as when the power fails'],
     ['pause', 'Pause', 'Let its process stand still, as on a machine that hangs'],
@@ -31,56 +32,48 @@ const SLOW_MS = 500;
 /** Disks that this page made slow. */
 const slowed = signal<ReadonlySet<number>>(new Set());
 
+type Act = (request: object, onEnd?: () => void) => void;
+
 export function BreakButtons({ id }: { readonly id: number }) {
-  const problem = useSignal('');
-  const busy = useSignal(false);
+  // If this page's own replica was killed, it gives no answer.
+  const { isBusy, problem, run } = useAttempt((error) => (isRefusal(error, 0) ? '' : sentenceOf(error)));
   const isWiping = useSignal(false);
   const state = processOf(id);
   if (state === undefined) return null;
-  const act = async (request: object): Promise<void> => {
-    busy.value = true;
+  const act: Act = (request, onEnd) => {
     isWiping.value = false;
-    problem.value = '';
-    try {
-      await inflict({ ...request, replica: id });
-    } catch (error) {
-      // If this page's own replica was killed, it gives no answer.
-      if (!(error instanceof ApiError && error.status === 0)) problem.value = sentenceOf(error);
-    }
-    busy.value = false;
+    run(() => inflict({ ...request, replica: id }).finally(onEnd));
   };
   return (
     <footer class="break">
       {(FAULTS[state] ?? []).map(([fault, title, help]) => (
-        <button
+        <Button
           key={fault}
-          type="button"
           title={help}
           aria-label={`${title} replica ${id}`}
-          disabled={busy.value}
+          disabled={isBusy.value}
           aria-expanded={fault === 'wipe' ? isWiping.value : undefined}
           onClick={() => {
             if (fault === 'wipe') isWiping.value = !isWiping.value;
-            else void act({ do: fault });
+            else act({ do: fault });
           }}
         >
           {title}
-        </button>
+        </Button>
       ))}
-      {isWiping.value && state === 'running' ? (
+      {isWiping.value && state === 'running' && (
         <p class="sure">
           {wipeWarning(id)}{' '}
-          <button
-            type="button"
+          <Button
             class="danger"
             aria-label={`Remove its disk: replica ${id}`}
-            onClick={() => void act({ do: 'wipe' })}
+            onClick={() => act({ do: 'wipe' })}
           >
             Remove its disk
-          </button>
+          </Button>
         </p>
-      ) : null}
-      {state === 'running' ? <Parts id={id} act={act} /> : null}
+      )}
+      {state === 'running' && <Parts id={id} act={act} />}
       <Problem text={problem.value} />
     </footer>
   );
@@ -99,40 +92,38 @@ function wipeWarning(id: number): string {
 }
 
 /** Breaks a part of a replica, or its disk. */
-function Parts({ id, act }: { readonly id: number; readonly act: (request: object) => Promise<void> }) {
+function Parts({ id, act }: { readonly id: number; readonly act: Act }) {
   const down = replicas.value.get(id)?.last.status?.down ?? [];
   const isSlow = slowed.value.has(id);
-  const turnDisk = async (): Promise<void> => {
-    await act({ do: 'slow-disk', ms: isSlow ? 0 : SLOW_MS });
-    const others = [...slowed.value].filter((other) => other !== id);
-    slowed.value = new Set(isSlow ? others : [...others, id]);
-  };
+  const turnDisk = (): void =>
+    act({ do: 'slow-disk', ms: isSlow ? 0 : SLOW_MS }, () => {
+      const others = [...slowed.value].filter((other) => other !== id);
+      slowed.value = new Set(isSlow ? others : [...others, id]);
+    });
   return (
     <details>
       <summary>Parts of it</summary>
       <ul>
         <li>
           <Term help="Each write takes half a second longer.">slow disk</Term>
-          <button
-            type="button"
+          <Button
             aria-label={`${isSlow ? 'End that' : 'Slow it down'}: the disk of replica ${id}`}
-            onClick={() => void turnDisk()}
+            onClick={turnDisk}
           >
             {isSlow ? 'End that' : 'Slow it down'}
-          </button>
+          </Button>
         </li>
         {ROLES.map(([role, help]) => {
           const isDown = down.includes(role);
           return (
             <li key={role}>
               <Term help={help}>{role}</Term>
-              <button
-                type="button"
+              <Button
                 aria-label={`${isDown ? 'Bring back' : 'Kill'} the ${role} of replica ${id}`}
-                onClick={() => void act({ do: isDown ? 'restore-role' : 'kill-role', role })}
+                onClick={() => act({ do: isDown ? 'restore-role' : 'kill-role', role })}
               >
                 {isDown ? 'Bring back' : 'Kill'}
-              </button>
+              </Button>
             </li>
           );
         })}

@@ -1,8 +1,10 @@
 /** The cluster: what is wrong, who leads and why, and how each replica does. */
 import type { Finding } from '@kvd/health';
-import { Command, Empty, Term } from '../parts/basics.js';
-import { clock, duration } from '../parts/format.js';
-import { OtherReplicas } from '../parts/other-replicas.js';
+import type { Member } from '../api/types.js';
+import { LastHour } from '../hour/hour-view.js';
+import { Button, Command, Curve, Empty, Help, type Parent, Problem, Term } from '../parts/basics.js';
+import { bytes, clock, count, duration, shortTime } from '../parts/format.js';
+import { useAttempt } from '../parts/hooks.js';
 import {
   askedId,
   connection,
@@ -11,13 +13,14 @@ import {
   members,
   nowMs,
   problems,
+  type Replica,
   replicas,
+  turnTo,
 } from '../state/cluster.js';
 import { processOf } from '../state/local.js';
 import { isAdmin } from '../state/session.js';
-import { LastHour } from '../hour/hour-view.js';
+import { BreakButtons } from './break-buttons.js';
 import { Drills } from './drills.js';
-import { ReplicaCard } from './replica-card.js';
 
 export function ClusterView() {
   const all = [...replicas.value.values()];
@@ -38,10 +41,10 @@ export function ClusterView() {
       </section>
       <LastHour />
       <Drills />
-      {isAdmin.value ? null : (
-        <p class="help">
+      {!isAdmin.value && (
+        <Help>
           Your token shows the replica that this page asks. An admin's token shows all of them at work.
-        </p>
+        </Help>
       )}
     </>
   );
@@ -65,14 +68,14 @@ function Summary() {
       </h1>
       <p>
         <Leader />
-        {worst === undefined && voters.length > 0 ? (
+        {worst === undefined && voters.length > 0 && (
           <>
             {' '}
             {voters.length} replicas{' '}
             <Term help="Every change needs the yes of more than half of them.">vote</Term>:{' '}
             {spare === 0 ? 'none' : spare} of them may fail, and the cluster goes on.
           </>
-        ) : null}
+        )}
       </p>
       <Elsewhere />
     </section>
@@ -118,9 +121,124 @@ function Findings({ all }: { readonly all: readonly Finding[] }) {
       {all.map(({ severity, sentence, command }) => (
         <li key={sentence} class={severity}>
           <p>{sentence}</p>
-          {command === '' ? null : <Command text={command} />}
+          {command !== '' && <Command text={command} />}
         </li>
       ))}
     </ul>
   );
+}
+
+/** Lets the page ask another replica, which may know more. */
+function OtherReplicas() {
+  const { isBusy, problem, rerun } = useAttempt();
+  const turn = async (member: Member): Promise<void> => {
+    if (!(await turnTo(member)))
+      throw new Error(`Replica ${member.id} does not answer this page at ${member.address}.`);
+  };
+  return (
+    <>
+      <span class="actions">
+        {members.value
+          .filter(({ id }) => id !== askedId.value)
+          .map((member) => (
+            <Button key={member.id} disabled={isBusy.value} onClick={() => rerun(() => turn(member))}>
+              Ask replica {member.id}
+            </Button>
+          ))}
+      </span>
+      <Problem text={problem.value} />
+    </>
+  );
+}
+
+const ROLES: Readonly<Record<string, string>> = {
+  leader: 'Puts all changes in order, and asks the others to write them to their disks.',
+  follower: 'Writes what the leader proposes to its disk, and says so. Takes over when the leader is silent.',
+  candidate: 'Asks the others whether it may lead.',
+  learner: 'Gets all data, and does not vote.',
+  witness: 'Votes, but holds no data.',
+  founding: 'Waits for the other replicas, to begin the cluster.',
+  stopped: 'Takes no part.',
+};
+
+/** On a cluster for trying, the page knows why a replica is silent. */
+const SILENT = { running: 'silent', stopped: 'not running', paused: 'paused', 'cut-off': 'cut off' } as const;
+
+/** One replica: its role, how far behind it is, its disk, load and certificate. */
+function ReplicaCard({ replica }: { readonly replica: Replica }) {
+  const { id, address, silent, heardMs, last, cpu } = replica;
+  const { status, load } = last;
+  const role = silent ? 'silent' : (status?.role ?? 'silent');
+  return (
+    <article class={`replica ${role}`} aria-label={`Replica ${id}`}>
+      <header>
+        <h2>Replica {id}</h2>
+        <span class="role">
+          {silent ? SILENT[processOf(id) ?? 'running'] : <Term help={ROLES[role] ?? ''}>{role}</Term>}
+        </span>
+        <span class="address">
+          {address}
+          {id === askedId.value ? ' · this page' : ''}
+        </span>
+      </header>
+      <dl>
+        {silent && (
+          <Fact name="last heard" help="Since then, this replica has told the others nothing.">
+            {heardMs === 0 ? 'not since this page was opened' : `at ${clock(heardMs)}`}
+          </Fact>
+        )}
+        {silent || status?.appliedThrough === undefined ? null : (
+          <Fact name="behind" help="Changes that are chosen, and that this replica has not applied yet.">
+            {behind(status.appliedThrough)}
+          </Fact>
+        )}
+        {load === null || silent ? null : (
+          <>
+            <Fact
+              name="disk"
+              help="How long a write takes until it is safe on the disk; what kvd's files take; what is free."
+            >
+              {load.syncMs === 0 ? 'no writes' : `${shortTime(load.syncMs)} a write`} ·{' '}
+              {bytes(load.dataBytes)} · {bytes(load.diskFreeBytes)} free
+            </Fact>
+            <Fact name="load" help="Of one processor core; memory; requests in the last second.">
+              <Curve values={cpu} top={0.2} /> {Math.round(load.cpu * 100)} % · {bytes(load.residentBytes)} ·{' '}
+              {count(Math.round(load.requestsPerSecond))}/s
+            </Fact>
+          </>
+        )}
+        {status?.tls !== undefined && (
+          <Fact
+            name="certificate"
+            help="Shows clients and other replicas that this is really a replica of this cluster."
+          >
+            {duration(Math.max(0, Date.parse(status.tls.certExpires) - nowMs.value))} left
+          </Fact>
+        )}
+        {status?.version === undefined || silent ? null : (
+          <Fact name="runs for" help="Since its last start, and which version it is.">
+            {duration(status.uptimeMs ?? 0)} · {status.version}
+          </Fact>
+        )}
+      </dl>
+      <BreakButtons id={id} />
+    </article>
+  );
+}
+
+function Fact({ name, help, children }: { readonly name: string; readonly help: string } & Parent) {
+  return (
+    <div>
+      <dt>
+        <Term help={help}>{name}</Term>
+      </dt>
+      <dd>{children}</dd>
+    </div>
+  );
+}
+
+function behind(appliedThrough: number): string {
+  const all = [...replicas.value.values()].map(({ last }) => last.status?.chosenThrough ?? 0);
+  const lag = Math.max(0, Math.max(...all) - appliedThrough);
+  return lag === 0 ? 'nothing' : count(lag);
 }

@@ -1,9 +1,8 @@
 /** Runs a drill on a cluster of its own, and shows its verdict. */
 import { useSignal } from '@preact/signals';
-import { useEffect, useRef } from 'preact/hooks';
-import { isAborted, sentenceOf } from '../api/call.js';
 import { jsonLines } from '../api/streams.js';
-import { Problem } from '../parts/basics.js';
+import { Button, Form, Help, Problem, Verbatim } from '../parts/basics.js';
+import { useAttempt } from '../parts/hooks.js';
 import { local } from '../state/local.js';
 
 interface Line {
@@ -22,37 +21,29 @@ const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()
 
 export function Drills() {
   const lines = useSignal<readonly Line[]>([]);
-  const problem = useSignal('');
-  const isRunning = useSignal(false);
+  const { isBusy, problem, run, stop } = useAttempt();
   const chosen = useSignal('');
-  const stop = useRef(new AbortController());
-  useEffect(() => () => stop.current.abort(), []);
   const drills = local.value?.drills ?? [];
-  if (drills.length === 0) return null;
-  const run = async (event: SubmitEvent): Promise<void> => {
-    event.preventDefault();
-    const drill = event.target instanceof HTMLFormElement ? new FormData(event.target).get('drill') : null;
-    stop.current = new AbortController();
+  const drill = drills.find(({ name }) => name === chosen.value) ?? drills[0];
+  if (drill === undefined) return null;
+  const play = async (signal: AbortSignal): Promise<void> => {
     lines.value = [];
-    problem.value = '';
-    isRunning.value = true;
-    try {
-      const options = { method: 'POST', body: { drill }, signal: stop.current.signal } as const;
-      for await (const line of jsonLines<Line>('/v1/local', options)) lines.value = [...lines.value, line];
-    } catch (error) {
-      if (!isAborted(error)) problem.value = sentenceOf(error);
-    }
-    isRunning.value = false;
+    for await (const line of jsonLines<Line>('/v1/local', {
+      method: 'POST',
+      body: { drill: drill.name },
+      signal,
+    }))
+      lines.value = [...lines.value, line];
   };
   const end = lines.value.find(({ verdict }) => verdict !== undefined);
   return (
     <section class="drills" aria-label="Drills">
       <h2>Drills</h2>
-      <p class="help">
+      <Help>
         A drill breaks a cluster of its own while clients use it, and then checks everything that they saw.
         This cluster is not touched.
-      </p>
-      <form class="actions" onSubmit={(event) => void run(event)}>
+      </Help>
+      <Form class="actions" onSend={() => run(play)}>
         <select
           name="drill"
           aria-label="Drill"
@@ -66,39 +57,37 @@ export function Drills() {
             </option>
           ))}
         </select>
-        {isRunning.value ? (
+        {isBusy.value ? (
           // Two buttons with keys. If one button changed its meaning, a double click would start and stop the
           // drill.
-          <button key="stop" type="button" onClick={() => stop.current.abort()}>
+          <Button key="stop" onClick={stop}>
             Stop
-          </button>
+          </Button>
         ) : (
           <button key="run" type="submit">
             Run
           </button>
         )}
-      </form>
-      <p>{sentenceLike((drills.find(({ name }) => name === chosen.value) ?? drills[0])?.title ?? '')}</p>
+      </Form>
+      <p>{sentenceLike(drill.title)}</p>
       <Problem text={problem.value} />
-      {end === undefined ? null : (
+      {end !== undefined && (
         <p class={`verdict ${end.verdict}`}>
           <b>{VERDICTS[end.verdict ?? ''] ?? end.verdict}</b>
         </p>
       )}
-      {lines.value.length === 0 ? null : (
-        <pre tabIndex={0} class="value">
+      {lines.value.length > 0 && (
+        <Verbatim>
           {lines.value
             .flatMap(({ progress }) => (progress === undefined ? [] : [progress]))
             .slice(-12)
             .join('\n')}
-        </pre>
+        </Verbatim>
       )}
-      {end?.report === undefined ? null : (
+      {end?.report !== undefined && (
         <details>
           <summary>The report</summary>
-          <pre tabIndex={0} class="value">
-            {JSON.stringify(end.report, null, 2)}
-          </pre>
+          <Verbatim>{JSON.stringify(end.report, null, 2)}</Verbatim>
         </details>
       )}
     </section>

@@ -1,13 +1,13 @@
 /** The data: folders on one side, the chosen key or the history of the folder on the other. */
-import type { ComponentChildren } from 'preact';
-import { useEffect, useMemo, useRef } from 'preact/hooks';
 import { useSignal } from '@preact/signals';
-import { type Bytes, shown } from '../api/bytes.js';
+import { useEffect, useMemo, useRef } from 'preact/hooks';
+import { type Bytes, bytesOf, shown } from '../api/bytes.js';
 import { asked, isCutOff } from '../api/call.js';
-import { Problem } from '../parts/basics.js';
+import { Empty, Field, Form, Help, type Parent, Problem, SideTitle } from '../parts/basics.js';
+import { useUntilAborted } from '../parts/hooks.js';
 import { connection } from '../state/cluster.js';
-import { hasMoved, hrefOf, route } from '../state/route.js';
 import { folderOf, onlyKeyOf, rangeText } from '../state/key-range.js';
+import { go, hasMoved, hrefOf, route, wasOf } from '../state/route.js';
 import {
   mayBrowse,
   mayRead,
@@ -17,12 +17,11 @@ import {
   readableIn,
   readableRanges,
 } from '../state/session.js';
-import { FOLLOWED_MAX, followChanges, onChanges } from './changes.js';
+import { followChanges, FOLLOWED_MAX, onChanges } from './entry.js';
 import { FolderList } from './folder-list.js';
 import { FolderRows } from './folder-rows.js';
 import { HistoryView } from './history-view.js';
 import { KeyView } from './key-view.js';
-import { NewKey } from './new-key.js';
 import { SearchView } from './search-view.js';
 
 export function DataView() {
@@ -31,7 +30,7 @@ export function DataView() {
   const isOne = starts.length === 1 && readableRanges.value.length === 0;
   const at = query.get('at') ?? (isOne ? starts[0] : undefined);
   if (starts.length + readableRanges.value.length === 0)
-    return <p class="empty">Your token has no right to read any key.</p>;
+    return <Empty>Your token has no right to read any key.</Empty>;
   const key = query.get('key');
   if (key !== undefined && mayReadKey(key) && (at === undefined || !mayBrowse(at)))
     return (
@@ -43,67 +42,59 @@ export function DataView() {
     return <Starts prefixes={starts} refused={key ?? at} />;
   const side = query.get('show') ?? (key === undefined ? '' : 'key');
   const then = Number(query.get('was') ?? 0);
-  const back = hrefOf('data', { at, was: then === 0 ? undefined : String(then) });
+  const back = hrefOf('data', { at, was: wasOf(then) });
+  const inside = () => {
+    const find = query.get('find') ?? '';
+    if (side === 'key' && key !== undefined)
+      return <KeyView key={`${key}@${then}`} name={key} then={then} back={back} />;
+    if (side === 'history') return <HistoryView key={at} range={{ prefix: at }} back={back} />;
+    if (side === 'new') return <NewKey at={at} back={back} />;
+    if (side === 'find') return <SearchView key={`${at}\n${find}`} at={at} text={find} back={back} />;
+    return (
+      <div class="hint">
+        <p>Choose a key to see its value, who changed it, when and why.</p>
+        <Help>The arrow keys move through the list, Enter opens.</Help>
+      </div>
+    );
+  };
   return (
     <div class={`data ${side === '' ? '' : 'has-side'}`}>
       <h1 class="for-readers">Data</h1>
       <Folder key={`${at}@${then}`} at={at} then={then} chosen={key ?? ''} />
       <Details key={`${side} ${key}`} isOpen={side !== ''} back={back}>
-        <Side at={at} side={side} chosen={key} then={then} find={query.get('find') ?? ''} back={back} />
+        {inside()}
       </Details>
     </div>
   );
 }
 
-interface SideProps {
-  readonly at: Bytes;
-  readonly side: string;
-  readonly chosen: Bytes | undefined;
-  readonly then: number;
-  readonly find: Bytes;
-  readonly back: string;
-}
-
-interface DetailsProps {
+interface DetailsProps extends Parent {
   readonly isOpen: boolean;
   readonly back: string;
-  readonly children: ComponentChildren;
 }
 
 /** The part beside the folder, which takes its place on a narrow screen. Escape closes it. */
 function Details({ isOpen, back, children }: DetailsProps) {
   const place = useRef<HTMLElement>(null);
-  useEffect(() => {
-    if (!isOpen) return undefined;
-    // Moves the focus here if it was in the list and the list is now hidden.
-    const { activeElement } = document;
-    const isLost = activeElement === document.body || activeElement?.checkVisibility() === false;
-    if (isLost && hasMoved.value) place.current?.focus();
-    const onKey = ({ key, target }: KeyboardEvent): void => {
-      const isTyping = target instanceof Element && target.closest('form') !== null;
-      if (key === 'Escape' && !isTyping) location.hash = back;
-    };
-    document.addEventListener('keydown', onKey);
-    return () => document.removeEventListener('keydown', onKey);
-  }, [isOpen, back]);
+  useUntilAborted(
+    (signal) => {
+      if (!isOpen) return;
+      // Moves the focus here if it was in the list and the list is now hidden.
+      const { activeElement } = document;
+      const isLost = activeElement === document.body || activeElement?.checkVisibility() === false;
+      if (isLost && hasMoved.value) place.current?.focus();
+      const onKey = ({ key, target }: KeyboardEvent): void => {
+        const isTyping = target instanceof Element && target.closest('form') !== null;
+        if (key === 'Escape' && !isTyping) location.hash = back;
+      };
+      document.addEventListener('keydown', onKey, { signal });
+    },
+    [isOpen, back],
+  );
   return (
     <section class="side" aria-label="Details" ref={place} tabIndex={-1}>
       {children}
     </section>
-  );
-}
-
-function Side({ at, side, chosen, then, find, back }: SideProps) {
-  if (side === 'key' && chosen !== undefined)
-    return <KeyView key={`${chosen}@${then}`} name={chosen} then={then} back={back} />;
-  if (side === 'history') return <HistoryView key={at} range={{ prefix: at }} back={back} />;
-  if (side === 'new') return <NewKey at={at} back={back} />;
-  if (side === 'find') return <SearchView key={`${at}\n${find}`} at={at} text={find} back={back} />;
-  return (
-    <div class="hint">
-      <p>Choose a key to see its value, who changed it, when and why.</p>
-      <p class="help">The arrow keys move through the list, Enter opens.</p>
-    </div>
   );
 }
 
@@ -118,7 +109,7 @@ function Starts({ prefixes, refused }: StartsProps) {
   return (
     <section class="starts">
       <h1>What you may read</h1>
-      {refused === undefined ? null : (
+      {refused !== undefined && (
         <Problem text={`Your token has no right to read ${refused === '' ? 'all keys' : shown(refused)}.`} />
       )}
       <ul>
@@ -160,15 +151,12 @@ function Folder({ at, then, chosen }: { readonly at: Bytes; readonly then: numbe
       list.close();
     };
   }, []);
-  useEffect(() => {
-    const stop = new AbortController();
-    if (isFollowed)
-      for (const span of spans)
-        void followChanges(span, stop.signal, (now) => {
-          isFlood.value = now;
-        });
-    return () => stop.abort();
-  }, [source]);
+  useUntilAborted(
+    (signal) => {
+      if (isFollowed) for (const span of spans) void followChanges(span, signal, isFlood);
+    },
+    [source],
+  );
   return (
     <section class="folder" aria-label="Folder">
       <Path at={at} />
@@ -211,26 +199,21 @@ function Path({ at }: { readonly at: Bytes }) {
 
 function FolderActions({ at }: { readonly at: Bytes }) {
   const isWhole = mayRead(at);
+  const link = (show: string, title: string) => (
+    <a class="button" href={hrefOf('data', { at, show })}>
+      {title}
+    </a>
+  );
   return (
     <div class="actions">
+      {isWhole && link('history', 'History')}
+      {mayWriteIn(at) && link('new', 'New key')}
       {isWhole ? (
-        <a class="button" href={hrefOf('data', { at, show: 'history' })}>
-          History
-        </a>
-      ) : null}
-      {mayWriteIn(at) ? (
-        <a class="button" href={hrefOf('data', { at, show: 'new' })}>
-          New key
-        </a>
-      ) : null}
-      {isWhole ? (
-        <a class="button" href={hrefOf('data', { at, show: 'find' })}>
-          Search
-        </a>
+        link('find', 'Search')
       ) : (
         <span class="help">Your token shows only a part of this folder.</span>
       )}
-      {mayWriteIn(at) ? null : <span class="help">Your token may only read here.</span>}
+      {!mayWriteIn(at) && <span class="help">Your token may only read here.</span>}
     </div>
   );
 }
@@ -240,5 +223,22 @@ function Then({ at, then }: { readonly at: Bytes; readonly then: number }) {
     <p class="then">
       As it was at revision {then}. <a href={hrefOf('data', { at })}>Back to now</a>
     </p>
+  );
+}
+
+/** Asks for the name of a new key. Its value is then edited like any other. */
+function NewKey({ at, back }: { readonly at: Bytes; readonly back: string }) {
+  const name = useSignal('');
+  return (
+    <Form class="edit" onSend={() => go('data', { at, key: at + bytesOf(name.value) })}>
+      <SideTitle back={back}>New key{at === '' ? '' : ` in ${shown(at)}`}</SideTitle>
+      <label class="reason">
+        <span>Name. A / makes a folder.</span>
+        <Field autofocus text={name} />
+      </label>
+      <button type="submit" class="main" disabled={name.value === ''}>
+        Go on
+      </button>
+    </Form>
   );
 }

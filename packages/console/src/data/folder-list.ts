@@ -4,6 +4,7 @@ import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { sentenceOf } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 import { type Span, spanOf } from '../state/key-range.js';
+import { atRevision } from './entry.js';
 
 export interface Row {
   /** A whole key, or the prefix of a folder. */
@@ -79,7 +80,7 @@ export class FolderList {
       if (more === undefined) this.#place += 1;
       this.#next = more === undefined ? (this.spans[this.#place]?.from ?? null) : bytesIn(more, 'next');
       for (const line of lines) {
-        const row = rowOf(line, 0);
+        const row = rowOf(line);
         // A folder may be in several spans.
         if (line !== more && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
       }
@@ -97,8 +98,8 @@ export class FolderList {
     // A replica of an older release takes no end.
     const end = to === spanOf(this.prefix).to ? '' : `&to=${encoded(to)}`;
     const at = `&from=${encoded(from === '' ? start : from)}${end}`;
-    const then = this.revision === 0 ? '' : `&revision=${this.revision}`;
-    const path = `/v1/folders?prefix=${encoded(this.prefix)}&limit=${limit}${at}${then}`;
+
+    const path = `/v1/folders?prefix=${encoded(this.prefix)}&limit=${limit}${at}${atRevision(this.revision)}`;
     return allLines<object>(path, { signal: this.#round.signal });
   }
 
@@ -132,17 +133,18 @@ export class FolderList {
 
 /** Is there a key with this beginning? If nobody can say, there may be one. */
 export async function hasKeys(prefix: Bytes, revision = 0): Promise<boolean> {
-  const then = revision === 0 ? '' : `&revision=${revision}`;
   try {
-    const lines = await allLines<object>(`/v1/kv?prefix=${encoded(prefix)}&limit=1&keys_only${then}`);
+    const lines = await allLines<object>(
+      `/v1/kv?prefix=${encoded(prefix)}&limit=1&keys_only${atRevision(revision)}`,
+    );
     return lines.length > 0;
   } catch {
     return true;
   }
 }
 
-function rowOf(line: object, changedAt: number): Row {
+function rowOf(line: object): Row {
   const isFolder = 'folder' in line || 'folderBase64' in line;
   const revision = 'modRevision' in line ? Number(line.modRevision) : 0;
-  return { name: bytesIn(line, isFolder ? 'folder' : 'key'), isFolder, revision, changedAt };
+  return { name: bytesIn(line, isFolder ? 'folder' : 'key'), isFolder, revision, changedAt: 0 };
 }

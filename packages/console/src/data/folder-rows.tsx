@@ -2,9 +2,9 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { type Bytes, bytesOf, shown } from '../api/bytes.js';
-import { Problem } from '../parts/basics.js';
+import { Empty, Field, Form, Problem } from '../parts/basics.js';
 import { count } from '../parts/format.js';
-import { hasMoved, hrefOf } from '../state/route.js';
+import { go, hasMoved, hrefOf, wasOf } from '../state/route.js';
 import { readEntry } from './entry.js';
 import { type FolderList, hasKeys } from './folder-list.js';
 
@@ -25,7 +25,7 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
   const place = useRef<HTMLDivElement>(null);
   const top = useSignal(0);
   const height = useSignal(600);
-  const filter = useSignal('');
+
   useLayoutEffect(() => {
     const box = place.current;
     if (box === null) return undefined;
@@ -56,7 +56,7 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
   };
   return (
     <>
-      <JumpTo at={at} then={then} filter={filter} />
+      <JumpTo at={at} then={then} />
       <Problem text={list.problem.value} />
       <div
         class="rows"
@@ -67,16 +67,16 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
         }}
         onKeyDown={onKey}
       >
-        {isEmpty ? (
-          <p class="empty">
+        {isEmpty && (
+          <Empty>
             There is no key here{then === 0 ? '' : ' at that time'}.{' '}
-            {then === 0 ? (
+            {then === 0 && (
               <a href={hrefOf('data', { at, show: 'history' })}>
                 What was here before, and how to put it back
               </a>
-            ) : null}
-          </p>
-        ) : null}
+            )}
+          </Empty>
+        )}
         <ul style={{ height: `${list.rows.length * ROW}px` }}>
           {list.rows.slice(first, last).map(({ name, isFolder, revision, changedAt }, i) => (
             <li
@@ -88,12 +88,12 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
                 href={hrefOf('data', {
                   at: isFolder ? name : at,
                   key: isFolder ? undefined : name,
-                  was: then === 0 ? undefined : String(then),
+                  was: wasOf(then),
                 })}
                 aria-current={name === chosen ? 'true' : undefined}
               >
                 <span>{shown(name.slice(at.length)) || '(the key that is called like the folder)'}</span>
-                {isFolder ? null : (
+                {!isFolder && (
                   <small title={`Changed at revision ${revision}`}>
                     <span class="for-readers">revision </span>
                     {count(revision)}
@@ -108,35 +108,26 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
   );
 }
 
-interface JumpToProps {
-  readonly at: Bytes;
-  readonly then: number;
-  readonly filter: { value: string };
-}
-
 /** Goes to the first key with this beginning. The replica finds it at once, however many keys there are. */
-function JumpTo({ at, then, filter }: JumpToProps) {
-  const jump = async (event: Event): Promise<void> => {
-    event.preventDefault();
+function JumpTo({ at, then }: Pick<FolderRowsProps, 'at' | 'then'>) {
+  const filter = useSignal('');
+  const jump = async (): Promise<void> => {
     const typed = bytesOf(filter.value);
-    const was = then === 0 ? undefined : String(then);
+    const was = wasOf(then);
     const isWhole = at !== '' && !(await hasKeys(at + typed, then)) && (await hasKeys(typed, then));
     const isKey = isWhole && (await readEntry(typed, then, new AbortController().signal)) !== null;
     const folder = typed.slice(0, typed.lastIndexOf('/') + 1);
-    if (isKey) location.hash = hrefOf('data', { at: folder, key: typed, was });
-    else location.hash = hrefOf('data', { at: isWhole ? typed : at + typed, was });
+    if (isKey) go('data', { at: folder, key: typed, was });
+    else go('data', { at: isWhole ? typed : at + typed, was });
   };
   return (
-    <form class="jump" onSubmit={(event) => void jump(event)}>
-      <input
+    <Form class="jump" onSend={jump}>
+      <Field
         type="search"
         aria-label="Show the keys that begin with"
         placeholder="Show keys that begin with…"
-        value={filter.value}
-        onInput={({ currentTarget }) => {
-          filter.value = currentTarget.value;
-        }}
+        text={filter}
       />
-    </form>
+    </Form>
   );
 }

@@ -1,6 +1,6 @@
 /** What was done to a key or a folder, the newest first (`GET /v1/history`). */
 import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
-import { ApiError } from '../api/call.js';
+import { isRefusal } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 
 export type Range = { readonly key: Bytes } | { readonly prefix: Bytes };
@@ -107,7 +107,7 @@ async function ask(where: string, limit: number, signal: AbortSignal): Promise<L
     return await allLines<Line>(`/v1/history?${where}&reverse&limit=${limit}`, { signal });
   } catch (error) {
     // A replica of an older release tells the oldest first.
-    if (!(error instanceof ApiError && error.status === 400)) throw error;
+    if (!isRefusal(error, 400)) throw error;
     const all = await allLines<Line>(`/v1/history?${where}`, { signal });
     return all.slice(-limit).reverse();
   }

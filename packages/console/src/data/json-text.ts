@@ -1,7 +1,8 @@
 /**
- * Lays JSON out for reading, without changing a digit of it: a value goes through no parser that would round
- * large numbers or drop repeated names.
+ * Lays JSON out for reading and editing, without changing a digit of it: a value goes through no parser that would
+ * round large numbers or drop repeated names.
  */
+
 export interface Token {
   readonly kind: 'name' | 'text' | 'number' | 'word' | 'mark';
   readonly text: string;
@@ -15,7 +16,7 @@ export function laidOut(text: string): string | null {
 }
 
 /** The JSON text without spaces between its parts. Null: it is no JSON object or list. */
-export function oneLine(text: string): string | null {
+function oneLine(text: string): string | null {
   return readJson(text) === null ? null : (text.match(PARTS) ?? []).join('');
 }
 
@@ -51,4 +52,43 @@ export function readJson(text: string): readonly Token[] | null {
     else tokens.push({ kind: /^[tfn]/.test(part) ? 'word' : 'number', text: part });
   });
   return tokens;
+}
+
+// JSON is edited as it is shown, laid out, and saved in one line if it was stored in one line. Browsers edit lines that
+// end with LF only, so those that ended with CR LF get that back.
+
+/** An end of a line that is not CR LF. */
+const OTHER_END = /(?<!\r)\n|\r(?!\n)/;
+
+export interface Editable {
+  /** The text to edit. */
+  readonly text: string;
+  /** The value to store for an edited text. */
+  readonly save: (text: string) => string;
+}
+
+export function editable(stored: string): Editable {
+  const lines = stored.trimEnd().includes('\n') ? null : laidOut(stored);
+  if (lines === null && stored.includes('\r\n') && !OTHER_END.test(stored))
+    return {
+      text: stored.replaceAll('\r\n', '\n'),
+      save: (text) => text.replaceAll(/\r?\n/g, '\r\n'),
+    };
+  if (lines === null) return { text: stored, save: (text) => text };
+  const end = stored.slice(stored.trimEnd().length);
+  return {
+    text: lines,
+    save: (text) => (text === lines ? stored : `${oneLine(text) ?? text}${end}`),
+  };
+}
+
+/** Says what is wrong when a text that is no JSON would replace JSON. Empty: nothing is. */
+export function whyNoJson(stored: string, text: string): string {
+  if (laidOut(stored) === null) return '';
+  try {
+    JSON.parse(text);
+    return '';
+  } catch (error) {
+    return error instanceof Error ? `${error.message}.` : '';
+  }
 }

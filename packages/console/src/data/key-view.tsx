@@ -1,19 +1,17 @@
 /** One key: its value, the way to change it, and its history. */
 import { useSignal } from '@preact/signals';
-import { useEffect } from 'preact/hooks';
-import { type Bytes, hexOf, shown, textOf } from '../api/bytes.js';
-import { asked, isAborted, isCutOff, sentenceOf } from '../api/call.js';
-import { Command, Problem } from '../parts/basics.js';
+import { useEffect, useMemo } from 'preact/hooks';
+import { type Bytes, hexOf, isText, shown, textOf, toArray } from '../api/bytes.js';
+import { asked, isCutOff } from '../api/call.js';
+import { Button, Command, Help, Problem, SideTitle, Verbatim } from '../parts/basics.js';
 import { shellWord } from '../parts/command-text.js';
-import { LongName } from '../parts/long-name.js';
-import { bytes as size, count, plural } from '../parts/format.js';
+import { count, plural, bytes as size } from '../parts/format.js';
+import { setting, useAttempt } from '../parts/hooks.js';
 import { mayWrite } from '../state/session.js';
-import { onChanges } from './changes.js';
-import { draftOf } from './drafts.js';
-import { EditForm } from './edit-form.js';
-import { type Entry, readEntry } from './entry.js';
+import { draftOf, EditForm } from './edit-form.js';
+import { type Entry, onChanges, readEntry } from './entry.js';
 import { HistoryList } from './history-view.js';
-import { ValueView } from './value-view.js';
+import { readJson } from './json-text.js';
 
 export function KeyView({
   name,
@@ -25,24 +23,14 @@ export function KeyView({
   readonly back: string;
 }) {
   const entry = useSignal<Entry | null | undefined>(undefined);
-  const problem = useSignal('');
+  const { problem, rerun } = useAttempt();
   const version = useSignal(0);
   const isEditing = useSignal(then === 0 && draftOf(name) !== undefined);
-  const isStale = isCutOff.value;
-  const source = asked.value;
   useEffect(() => {
-    const stop = new AbortController();
-    readEntry(name, then, stop.signal).then(
-      (found) => {
-        entry.value = found;
-        problem.value = '';
-      },
-      (error: unknown) => {
-        if (!isAborted(error)) problem.value = sentenceOf(error);
-      },
-    );
-    return () => stop.abort();
-  }, [version.value, isStale, source]);
+    rerun(async (signal) => {
+      entry.value = await readEntry(name, then, signal);
+    });
+  }, [version.value, isCutOff.value, asked.value]);
   useEffect(
     () =>
       onChanges((change) => {
@@ -53,17 +41,14 @@ export function KeyView({
   const found = entry.value;
   return (
     <article class="key">
-      <header class="title">
-        <h2>
-          <LongName name={name} />
-        </h2>
-        <a href={back}>Close</a>
-      </header>
+      <SideTitle back={back}>
+        <LongName name={name} />
+      </SideTitle>
       <Problem text={problem.value} />
       {found === undefined ? null : found === null ? (
-        <p class="help">
+        <Help>
           {then === 0 ? 'There is no such key now. Its history may have it.' : 'There was no such key then.'}
-        </p>
+        </Help>
       ) : (
         <Facts entry={found} />
       )}
@@ -82,19 +67,12 @@ export function KeyView({
       ) : (
         <>
           {found ? <ValueView value={found.value} /> : null}
-          {then === 0 && found !== undefined && mayWrite(name) ? (
+          {then === 0 && found !== undefined && mayWrite(name) && (
             <div class="actions">
-              <button
-                type="button"
-                onClick={() => {
-                  isEditing.value = true;
-                }}
-              >
-                {found === null ? 'Create it' : 'Edit'}
-              </button>
-              {found === null ? null : <Command text={`kvctl get ${quoted(name)}`} />}
+              <Button onClick={setting(isEditing, true)}>{found === null ? 'Create it' : 'Edit'}</Button>
+              {found !== null && <Command text={`kvctl get ${quoted(name)}`} />}
             </div>
-          ) : null}
+          )}
         </>
       )}
       <h3>History</h3>
@@ -105,10 +83,10 @@ export function KeyView({
 
 function Facts({ entry }: { readonly entry: Entry }) {
   return (
-    <p class="help">
+    <Help>
       {size(entry.value.length)} · revision {count(entry.revision)} · written {plural(entry.version, 'time')}
       {entry.lease === '' ? '' : ` · ends with lease ${entry.lease}`}
-    </p>
+    </Help>
   );
 }
 
@@ -117,4 +95,98 @@ function quoted(name: Bytes): string {
   const text = textOf(name);
   if (text === null || text !== shown(name)) return `--hex ${hexOf(name)}`;
   return shellWord(text);
+}
+
+const NAME_SHOWN_MAX = 240;
+
+/** The name of a key as a title. A long one is shown in part until somebody wants all of it. */
+function LongName({ name }: { readonly name: Bytes }) {
+  const isWhole = useSignal(false);
+  const text = shown(name);
+  if (text.length <= NAME_SHOWN_MAX || isWhole.value) return <>{text}</>;
+  return (
+    <>
+      {text.slice(0, NAME_SHOWN_MAX)}…{' '}
+      <Button class="small" onClick={setting(isWhole, true)}>
+        all {count(name.length)} bytes
+      </Button>
+    </>
+  );
+}
+
+/** More would make the page slow. */
+const SHOWN_MAX = 100_000;
+const HEX_SHOWN_MAX = 4_096;
+const HEX_LINE = 16;
+
+/** Shows a value: JSON laid out, other text as it is, and bytes as hex. */
+function ValueView({ value }: { readonly value: Bytes }) {
+  const isWhole = useSignal(false);
+  const text = textOf(value);
+  const download = (): void => {
+    const url = URL.createObjectURL(new Blob([toArray(value)]));
+    const link = document.createElement('a');
+    link.href = url;
+    link.download = 'value';
+    link.click();
+    URL.revokeObjectURL(url);
+  };
+  const save = <Button onClick={download}>Save as a file</Button>;
+  if (value === '') return <Help>The value is empty.</Help>;
+  if (text === null || !isText(value))
+    return (
+      <>
+        <Verbatim>{hexLines(value)}</Verbatim>
+        <Help>
+          {size(value.length)} that are no text. {save}
+        </Help>
+      </>
+    );
+  const isLong = text.length > SHOWN_MAX && !isWhole.value;
+  return (
+    <>
+      <Text text={isLong ? text.slice(0, SHOWN_MAX) : text} />
+      {isLong && (
+        <Help>
+          The first part of {size(value.length)}. <Button onClick={setting(isWhole, true)}>Show all</Button>{' '}
+          {save}
+        </Help>
+      )}
+    </>
+  );
+}
+
+function Text({ text }: { readonly text: string }) {
+  const json = useMemo(() => (text.length > SHOWN_MAX ? null : readJson(text)), [text]);
+  const isRaw = useSignal(false);
+  if (json === null) return <Verbatim>{text}</Verbatim>;
+  return (
+    <>
+      <Verbatim kind="json">
+        {isRaw.value
+          ? text
+          : json.map((token, i) => (
+              <span key={i} class={token.kind}>
+                {token.text}
+              </span>
+            ))}
+      </Verbatim>
+      <Button class="quiet small" onClick={setting(isRaw, !isRaw.value)}>
+        {isRaw.value ? 'Laid out' : 'As it is stored'}
+      </Button>
+    </>
+  );
+}
+
+function hexLines(value: Bytes): string {
+  const shown = value.slice(0, HEX_SHOWN_MAX);
+  const lines: string[] = [];
+  for (let i = 0; i < shown.length; i += HEX_LINE) {
+    const part = shown.slice(i, i + HEX_LINE);
+    const hex = hexOf(part, ' ');
+    lines.push(
+      `${i.toString(16).padStart(4, '0')}  ${hex.padEnd(47)}  ${part.replace(/[^\x20-\x7e]/g, '·')}`,
+    );
+  }
+  return lines.join('\n');
 }

@@ -1,22 +1,23 @@
 /** The last hour: how much was asked, how long it took, how full the disks are, and what went wrong. */
 import { useSignal } from '@preact/signals';
-import { useEffect, useMemo } from 'preact/hooks';
-import { ApiError, callJson } from '../api/call.js';
-import { bytes, count, moment, shortTime } from '../parts/format.js';
+import { useEffect, useMemo, useRef } from 'preact/hooks';
+import UPlot from 'uplot';
+import { callJson, isRefusal } from '../api/call.js';
+import { Button, Help } from '../parts/basics.js';
+import { bytes, clock, count, moment, shortTime } from '../parts/format.js';
+import { setting, useUntilAborted } from '../parts/hooks.js';
+import { theme } from '../parts/theme.js';
 import { whileSeen } from '../parts/visible.js';
 import { members, sleep } from '../state/cluster.js';
-import { Chart } from './chart.js';
-import { curvesOf, fullAt, type ReplicaHour } from './hour.js';
-import { type PastProblem, pastProblems, told } from './past.js';
+import { curvesOf, fullAt, type PastProblem, pastProblems, type ReplicaHour, told } from './hour.js';
 
 const REFRESH_MS = 15_000;
 const SHOWN = 8;
 
 export function LastHour() {
   const replicas = useSignal<readonly ReplicaHour[] | null>(null);
-  useEffect(() => {
-    const stop = new AbortController();
-    void whileSeen(stop.signal, async (signal) => {
+  useUntilAborted((stop) => {
+    void whileSeen(stop, async (signal) => {
       while (!signal.aborted) {
         try {
           const answer = await callJson<{ readonly replicas: readonly ReplicaHour[] }>('/v1/hour', {
@@ -25,12 +26,11 @@ export function LastHour() {
           replicas.value = answer.replicas;
         } catch (error) {
           // A replica of an older release remembers nothing.
-          if (error instanceof ApiError && error.status === 404) return;
+          if (isRefusal(error, 404)) return;
         }
         await sleep(REFRESH_MS);
       }
     });
-    return () => stop.abort();
   }, []);
   const all = replicas.value;
   const curves = useMemo(() => curvesOf(all ?? []), [all]);
@@ -41,14 +41,14 @@ export function LastHour() {
   return (
     <section class="hour" aria-label="The last hour">
       <h2>The last hour</h2>
-      {missing.length === 0 ? null : (
-        <p class="help">
+      {missing.length > 0 && (
+        <Help>
           Without {missing.map(({ id }) => `replica ${id}`).join(' and ')}: what only{' '}
           {missing.length === 1 ? 'it' : 'they'} answered is missing here.
-        </p>
+        </Help>
       )}
       {curves.at.length === 0 ? (
-        <p class="help">The charts begin after 15 seconds.</p>
+        <Help>The charts begin after 15 seconds.</Help>
       ) : (
         <div class="charts">
           <Chart
@@ -118,16 +118,130 @@ function Past({ all }: { readonly all: readonly PastProblem[] }) {
         ))}
       </ol>
       {all.length <= SHOWN || isWhole.value ? null : (
-        <button
-          type="button"
-          class="small"
-          onClick={() => {
-            isWhole.value = true;
-          }}
-        >
+        <Button class="small" onClick={setting(isWhole, true)}>
           Show all {all.length}
-        </button>
+        </Button>
       )}
     </>
   );
+}
+
+export interface ChartLine {
+  readonly name: string;
+  readonly values: readonly (number | null)[];
+}
+
+interface ChartProps {
+  readonly title: string;
+  readonly at: readonly number[];
+  readonly lines: readonly ChartLine[];
+  readonly problems: readonly PastProblem[];
+  readonly show: (value: number) => string;
+}
+
+const HEIGHT = 150;
+const INSTANT = ['no-leader', 'new-leader'];
+
+/** A chart of the last hour, with elections as lines and faults as shades. */
+function Chart({ title, at, lines, problems, show }: ChartProps) {
+  const place = useRef<HTMLDivElement>(null);
+  const legend = useRef<HTMLParagraphElement>(null);
+  const width = useSignal(0);
+  /** The moment under the pointer; null: the latest. */
+  const chosen = useSignal<number | null>(null);
+  useEffect(() => {
+    const observer = new ResizeObserver(([entry]) => {
+      width.value = Math.floor(entry?.contentRect.width ?? 0);
+    });
+    if (place.current !== null) observer.observe(place.current);
+    return () => observer.disconnect();
+  }, []);
+  useEffect(() => {
+    if (place.current === null || legend.current === null || width.value === 0) return undefined;
+    // A canvas does not know the colours of the page.
+    const colors = [...legend.current.querySelectorAll('i')].map((mark) => getComputedStyle(mark).color);
+    const muted = getComputedStyle(legend.current).color;
+    const fault = colors.at(-1) ?? muted;
+    const chart = new UPlot(
+      {
+        width: width.value,
+        height: HEIGHT,
+        // Without room at the right, the last label is cut.
+        padding: [null, 28, null, null],
+        legend: { show: false },
+        cursor: { y: false, points: { show: false } },
+        series: [{}, ...lines.map((_, i) => ({ stroke: colors[i] ?? '', width: 1.5 }))],
+        axes: [
+          {
+            stroke: muted,
+            size: 28,
+            space: 84,
+            // The labels are whole minutes.
+            incrs: [1, 2, 5, 10, 20].map((minutes) => minutes * 60),
+            grid: { show: false },
+            ticks: { show: false },
+            values: (_, all) => all.map((s) => clock(s * 1_000).replace(/:\d\d(?=\D*$)/, '')),
+          },
+          {
+            stroke: muted,
+            size: 64,
+            grid: { stroke: muted, width: 0.15 },
+            ticks: { show: false },
+            values: (_, all) => all.map(show),
+          },
+        ],
+        scales: { y: { range: (_, __, max) => [0, Math.max(max, 1) * 1.1] } },
+        hooks: {
+          drawClear: [(chart) => drawProblems(chart, problems, fault)],
+          setCursor: [
+            ({ cursor }) => {
+              chosen.value = cursor.idx ?? null;
+            },
+          ],
+        },
+      },
+      [at.map((ms) => ms / 1_000), ...lines.map(({ values }) => [...values])],
+      place.current,
+    );
+    return () => chart.destroy();
+  }, [width.value, at, theme.value]);
+  const index = chosen.value ?? at.length - 1;
+  return (
+    <figure aria-label={title}>
+      <figcaption>
+        <h3>{title}</h3>
+        <p class="chart-legend" ref={legend}>
+          {lines.map(({ name, values }, i) => (
+            <span key={name}>
+              <i class={`line-${i}`} /> {name} <b>{valueText(values[index], show)}</b>
+            </span>
+          ))}
+          <span>
+            <i class="fault" /> {chosen.value === null ? 'now' : clock(at[index] ?? 0)}
+          </span>
+        </p>
+      </figcaption>
+      <div class="chart" ref={place} aria-hidden="true" />
+    </figure>
+  );
+}
+
+function valueText(value: number | null | undefined, show: (value: number) => string): string {
+  return value === null || value === undefined ? '–' : show(value);
+}
+
+function drawProblems(chart: UPlot, problems: readonly PastProblem[], color: string): void {
+  const { ctx, bbox } = chart;
+  const x = (ms: number): number =>
+    Math.min(Math.max(chart.valToPos(ms / 1_000, 'x', true), bbox.left), bbox.left + bbox.width);
+  ctx.save();
+  ctx.fillStyle = color;
+  for (const { what, at, until } of problems) {
+    const isInstant = INSTANT.includes(what);
+    const [from, to] = [x(at), x(until ?? Date.now())];
+    if (to <= bbox.left) continue;
+    ctx.globalAlpha = isInstant ? 0.8 : 0.14;
+    ctx.fillRect(from, bbox.top, Math.max(isInstant ? 2 : 3, to - from), bbox.height);
+  }
+  ctx.restore();
 }

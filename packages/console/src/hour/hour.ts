@@ -1,5 +1,5 @@
-/** The last hour of all replicas (`GET /v1/hour`), put together for charts. Pure. */
-import type { PastProblem } from './past.js';
+/** The last hour of all replicas (`GET /v1/hour`), put together for charts and sentences. Pure. */
+import { duration, shortTime } from '../parts/format.js';
 
 export interface ReplicaHour {
   readonly id: number;
@@ -92,4 +92,121 @@ export function fullAt(
 
 function sum(numbers: readonly number[]): number {
   return numbers.reduce((total, one) => total + one, 0);
+}
+
+// What went wrong, put together from what each replica saw, and told in sentences. Pure.
+
+export interface PastProblem {
+  readonly what: string;
+  readonly replica: number;
+  readonly at: number;
+  /** When it ended; null: it goes on. */
+  readonly until: number | null;
+  readonly leader?: number;
+  readonly why?: string;
+  /** `apart`: the replica that `replica` did not hear, and that did not hear it. */
+  readonly other?: number;
+}
+
+interface Told extends PastProblem {
+  readonly by: number;
+}
+
+/** Replicas see the same thing a little later than each other. */
+const APART_MS = 5_000;
+
+function overlap(a: PastProblem, b: PastProblem): boolean {
+  const end = ({ until }: PastProblem): number => (until ?? Number.POSITIVE_INFINITY) + APART_MS;
+  return a.at <= end(b) && b.at <= end(a);
+}
+
+/** The newest first. */
+export function pastProblems(
+  replicas: readonly { readonly id: number; readonly problems: readonly PastProblem[] }[],
+): PastProblem[] {
+  const all: Told[] = replicas.flatMap(({ id, problems }) =>
+    problems.map((problem) => ({ ...problem, by: id })),
+  );
+  const tellers = replicas.map(({ id }) => id);
+  const believed = all.flatMap((problem) => {
+    const against = tellers.filter((id) => saysNo(id, problem, all)).length;
+    return judged(problem, all, against);
+  });
+  const merged: PastProblem[] = [];
+  for (const { by: _, ...problem } of believed.sort((a, b) => a.at - b.at)) {
+    const i = merged.findLastIndex(
+      (each) =>
+        each.what === problem.what &&
+        each.replica === problem.replica &&
+        each.other === problem.other &&
+        overlap(each, problem),
+    );
+    const known = merged[i];
+    if (known === undefined) merged.push(problem);
+    else merged[i] = joined(known, problem);
+  }
+  return merged.reverse();
+}
+
+/** A replica that is cut off hears nobody, and knows of no leader. The others know better. */
+function judged(problem: Told, all: readonly Told[], against: number): readonly Told[] {
+  const { what, replica, by } = problem;
+  const same = (each: Told): boolean =>
+    each.what === what && each.replica === replica && overlap(each, problem);
+  const saying = new Set(all.filter(same).map((each) => each.by)).size;
+  if (what === 'no-leader') return saying > against ? [problem] : [];
+  if (what !== 'silent') return [problem];
+  const sayingSilent = (id: number): number =>
+    all.filter((each) => each.what === 'silent' && each.replica === id && overlap(each, problem)).length;
+  if (sayingSilent(by) > sayingSilent(replica)) return [];
+  if (saying > against) return [problem];
+  return [{ ...problem, what: 'apart', replica: Math.min(by, replica), other: Math.max(by, replica) }];
+}
+
+/** Did this replica run all the time, and see nothing of it? */
+function saysNo(id: number, problem: Told, all: readonly Told[]): boolean {
+  const own = all.filter(({ by }) => by === id);
+  const wasThere = own.every(({ what, at }) => what !== 'started' || at + APART_MS < problem.at);
+  const isSeen = own.some(
+    (each) =>
+      overlap(each, problem) &&
+      (each.what === problem.what
+        ? each.replica === problem.replica
+        : problem.what === 'no-leader' && each.what === 'new-leader'),
+  );
+  return wasThere && !isSeen && id !== problem.replica;
+}
+
+function joined(a: PastProblem, b: PastProblem): PastProblem {
+  const until = a.until === null || b.until === null ? null : Math.max(a.until, b.until);
+  // Only the leader knows why it stood for election.
+  return { ...a, ...(b.why ? b : {}), at: Math.min(a.at, b.at), until };
+}
+
+/** What happened, and how it ended. */
+export function told({ what, replica, at, until, leader = 0, why = '', other }: PastProblem): string {
+  const lasted = until === null ? '' : until - at < 1_000 ? shortTime(until - at) : duration(until - at);
+  const because = why === '' ? '' : `, because ${why}`;
+  const state = (who: string, how: string): string =>
+    until === null ? `${who} has been ${how} since.` : `${who} was ${how} for ${lasted}.`;
+  switch (what) {
+    case 'no-leader':
+      return until === null
+        ? 'No replica has led since.'
+        : `No replica led for ${lasted}.${leader === 0 ? '' : ` Then replica ${leader} took over${because}.`}`;
+    case 'apart':
+      return until === null
+        ? `Replicas ${replica} and ${other} have not heard each other since.`
+        : `Replicas ${replica} and ${other} did not hear each other for ${lasted}.`;
+    case 'new-leader':
+      return `Replica ${replica} took over${because}.`;
+    case 'full-disk':
+      return state(`The disk of replica ${replica}`, 'full');
+    case 'slow-disk':
+      return state(`Replica ${replica}`, 'slow');
+    case 'started':
+      return `Replica ${replica} started.`;
+    default:
+      return state(`Replica ${replica}`, what);
+  }
 }

@@ -1,7 +1,16 @@
 /** Small parts that all views use. */
-import { useSignal } from '@preact/signals';
-import type { ComponentChildren } from 'preact';
-import { commandHere } from './commands.js';
+import { type Signal, useSignal } from '@preact/signals';
+import type { ComponentChildren, ComponentProps } from 'preact';
+import { members } from '../state/cluster.js';
+import { local } from '../state/local.js';
+import { session, tokenName } from '../state/session.js';
+import { commandAt, type ShownCommand } from './command-text.js';
+import { setting } from './hooks.js';
+
+/** The props of a part that has others in it. */
+export interface Parent {
+  readonly children: ComponentChildren;
+}
 
 /** A command to type, which begins with `kvctl`. A click copies it with the names of this cluster. */
 export function Command({ text }: { readonly text: string }) {
@@ -9,19 +18,17 @@ export function Command({ text }: { readonly text: string }) {
   const { start, where, rest } = commandHere(text);
   const copy = async (): Promise<void> => {
     told.value = (await copyText(`${start}${where}${rest}`)) ? 'copied' : 'select it to copy it';
-    setTimeout(() => {
-      told.value = '';
-    }, 1500);
+    setTimeout(setting(told, ''), 1500);
   };
   return (
-    <button type="button" class="command" title="Copy this command" onClick={() => void copy()}>
+    <Button class="command" title="Copy this command" onClick={() => void copy()}>
       <code>
         {start}
-        {where === '' ? null : <span class="where">{where}</span>}
+        {where !== '' && <span class="where">{where}</span>}
         {rest}
       </code>
       <span aria-live="polite">{told.value}</span>
-    </button>
+    </Button>
   );
 }
 
@@ -42,7 +49,7 @@ async function copyText(text: string): Promise<boolean> {
 }
 
 /** A word with its explanation, which shows on hover, focus and touch. */
-export function Term({ children, help }: { readonly children: ComponentChildren; readonly help: string }) {
+export function Term({ children, help }: { readonly help: string } & Parent) {
   return (
     <span class="term" tabIndex={0} data-help={help}>
       {children}
@@ -59,7 +66,7 @@ export function Problem({ text }: { readonly text: string }) {
   );
 }
 
-export function Empty({ children }: { readonly children: ComponentChildren }) {
+export function Empty({ children }: Parent) {
   return <p class="empty">{children}</p>;
 }
 
@@ -79,4 +86,65 @@ export function Curve({ values, top }: { readonly values: readonly number[]; rea
       <polyline points={points} />
     </svg>
   );
+}
+
+/** A button that sends no form. */
+export function Button(props: ComponentProps<'button'>) {
+  return <button type="button" {...props} />;
+}
+
+/** A field that shows the text of a signal, and writes into it what is typed. */
+export function Field({ text, ...props }: { readonly text: Signal<string> } & ComponentProps<'input'>) {
+  return (
+    <input
+      type="text"
+      {...props}
+      value={text.value}
+      onInput={(event) => (text.value = event.currentTarget.value)}
+    />
+  );
+}
+
+/** A form that the page handles itself. */
+export function Form({ onSend, ...props }: { readonly onSend: () => unknown } & ComponentProps<'form'>) {
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    onSend();
+  };
+  return <form {...props} onSubmit={submit} />;
+}
+
+/** A remark in a quiet colour. */
+export function Help({ children }: Parent) {
+  return <p class="help">{children}</p>;
+}
+
+/** Text as it is. It may scroll, so the keyboard can reach it. */
+export function Verbatim({ kind = '', children }: { readonly kind?: string } & Parent) {
+  return (
+    <pre tabIndex={0} class={`value ${kind}`}>
+      {children}
+    </pre>
+  );
+}
+
+/** The title of what is open beside a folder, and the way back. */
+export function SideTitle({ back, children }: { readonly back: string } & Parent) {
+  return (
+    <header class="title">
+      <h2>{children}</h2>
+      <a href={back}>Close</a>
+    </header>
+  );
+}
+
+/** Makes the commands that the page shows reach the cluster of the page. */
+function commandHere(command: string): ShownCommand {
+  const addresses = members.value.map(({ address }) => address);
+  return commandAt(command, {
+    endpoints: addresses.length === 0 ? [location.host] : addresses,
+    hasTls: location.protocol === 'https:',
+    needsToken: session.value.phase === 'token-needed' || tokenName.value !== undefined,
+    directory: local.value?.directory ?? '',
+  });
 }

@@ -1,36 +1,22 @@
 /** Remembers small texts in the browser. Where it keeps nothing for pages, they last as long as the page. */
-const spare = new Map<string, string>();
+import { effect, type Signal, signal } from '@preact/signals';
 
-function storeOf(tabOnly: boolean): Storage | null {
+/** A signal that begins with what was kept under `name`. @param tabOnly forget it when the tab is closed */
+export function kept(name: string, tabOnly = false): Signal<string> {
+  const text = signal('');
   try {
-    return tabOnly ? sessionStorage : localStorage;
+    const store = tabOnly ? sessionStorage : localStorage;
+    text.value = store.getItem(name) ?? '';
+    effect(() => {
+      try {
+        if (text.value === '') store.removeItem(name);
+        else store.setItem(name, text.value);
+      } catch {
+        // There is no room.
+      }
+    });
   } catch {
-    return null;
+    // This browser has no such store.
   }
-}
-
-export class Kept {
-  readonly #name: string;
-  readonly #store: Storage | null;
-
-  /** @param tabOnly forget it when the tab is closed */
-  constructor(name: string, tabOnly = false) {
-    this.#name = name;
-    this.#store = storeOf(tabOnly);
-  }
-
-  get text(): string {
-    return spare.get(this.#name) ?? this.#store?.getItem(this.#name) ?? '';
-  }
-
-  set text(text: string) {
-    try {
-      if (text === '') this.#store?.removeItem(this.#name);
-      else this.#store?.setItem(this.#name, text);
-      if (this.#store !== null) return;
-    } catch {
-      // There is no room.
-    }
-    spare.set(this.#name, text);
-  }
+  return text;
 }

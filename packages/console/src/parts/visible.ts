@@ -10,35 +10,20 @@ export async function whileSeen(
   task: (signal: AbortSignal) => Promise<void>,
 ): Promise<void> {
   while (!signal.aborted) {
-    await untilSeen(signal);
-    const round = new AbortController();
+    if (document.hidden) {
+      await new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }));
+      continue;
+    }
+    const unseen = new AbortController();
     let timer = 0;
     const look = (): void => {
       clearTimeout(timer);
-      if (document.hidden) timer = setTimeout(stop, HIDDEN_MS);
+      if (document.hidden) timer = setTimeout(() => unseen.abort(), HIDDEN_MS);
     };
-    const stop = (): void => round.abort();
-    signal.addEventListener('abort', stop);
     document.addEventListener('visibilitychange', look);
-    if (signal.aborted) return;
-    await task(round.signal);
-    signal.removeEventListener('abort', stop);
+    await task(AbortSignal.any([signal, unseen.signal]));
     document.removeEventListener('visibilitychange', look);
     clearTimeout(timer);
-    if (!round.signal.aborted) return;
+    if (!unseen.signal.aborted) return;
   }
-}
-
-function untilSeen(signal: AbortSignal): Promise<void> {
-  if (!document.hidden) return Promise.resolve();
-  return new Promise((resolve) => {
-    const look = (): void => {
-      if (document.hidden && !signal.aborted) return;
-      document.removeEventListener('visibilitychange', look);
-      signal.removeEventListener('abort', look);
-      resolve();
-    };
-    document.addEventListener('visibilitychange', look);
-    signal.addEventListener('abort', look);
-  });
 }

@@ -1,21 +1,20 @@
 /** The board: a column for each slot and election, a row for each replica, and details of the one that is chosen. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useLayoutEffect, useRef } from 'preact/hooks';
-import { Term } from '../parts/basics.js';
+import { Button, Help, Term } from '../parts/basics.js';
 import { clock, plural, shortTime } from '../parts/format.js';
+import { setting } from '../parts/hooks.js';
 import {
   type Board,
   type Column,
   type ElectionColumn,
+  electionStory,
   furthest,
   isSignOfLife,
   type Row,
   type SlotColumn,
 } from './board.js';
-import { electionStory } from './election-story.js';
-import { SlotTimes } from './slot-times.js';
-import { STAGES } from './step.js';
-import { STAGE_HELP, STAGE_WORDS, valueWord } from './words.js';
+import { STAGE_HELP, STAGE_WORDS, STAGES, valueWord } from './step.js';
 
 export interface BoardViewProps {
   readonly board: Board;
@@ -29,7 +28,7 @@ export interface BoardViewProps {
   readonly version: number;
 }
 
-export function nameOf(column: Column): string {
+function nameOf(column: Column): string {
   return column.type === 'slot' ? `slot ${column.slot}` : `ballot ${column.ballot}`;
 }
 
@@ -80,7 +79,7 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
         </table>
       </div>
       <Legend />
-      {signs === 0 ? null : (
+      {signs !== 0 && (
         <label class="signs">
           <input
             type="checkbox"
@@ -92,10 +91,10 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
           Show also the {plural(signs, 'slot')} in which clients only say that they are there
         </label>
       )}
-      {shown?.type === 'slot' ? <SlotTimes board={board} column={shown} rows={rows} /> : null}
-      {shown?.type === 'election' ? (
+      {shown?.type === 'slot' && <SlotTimes board={board} column={shown} rows={rows} />}
+      {shown?.type === 'election' && (
         <ElectionStory column={shown} voters={voters === 0 ? rows.length : voters} />
-      ) : null}
+      )}
     </>
   );
 }
@@ -124,14 +123,7 @@ function Head({
   const isSlot = column.type === 'slot';
   return (
     <th scope="col" class={`${column.type} ${isShown ? 'shown' : ''}`}>
-      <button
-        type="button"
-        aria-pressed={isShown}
-        tabIndex={isShown ? 0 : -1}
-        onClick={() => {
-          picked.value = nameOf(column);
-        }}
-      >
+      <Button aria-pressed={isShown} tabIndex={isShown ? 0 : -1} onClick={setting(picked, nameOf(column))}>
         <b>{isSlot ? column.slot : 'election'}</b>
         <small>
           {!isSlot
@@ -140,7 +132,7 @@ function Head({
               ? 'no change'
               : (column.about[0] ?? valueWord(column.value, column.commands))}
         </small>
-      </button>
+      </Button>
     </th>
   );
 }
@@ -207,7 +199,7 @@ function ElectionCell({ column, id }: { readonly column: ElectionColumn; readonl
     );
   return (
     <td class={`election ${promised === undefined ? 'none' : 'promised'}`}>
-      {promised === undefined ? null : (
+      {promised !== undefined && (
         <>
           <b>promised</b>
           <small>{shortTime(Math.max(0, promised - column.at))}</small>
@@ -247,11 +239,74 @@ function ElectionStory({ column, voters }: { readonly column: ElectionColumn; re
         </Term>{' '}
         is {ballot}. {electionStory(column, voters)}
       </p>
-      <p class="help">
+      <Help>
         Who promises ballot {ballot} accepts nothing at a lower one any more, and says what it has accepted so
         far. Of that, the new leader proposes again in each slot the value with the highest ballot: it may be
         chosen already.
-      </p>
+      </Help>
+    </section>
+  );
+}
+
+interface SlotTimesProps {
+  readonly board: Board;
+  readonly column: SlotColumn;
+  readonly rows: readonly Row[];
+}
+
+/** When each replica did what in one slot, on a common line of time. */
+function SlotTimes({ board, column, rows }: SlotTimesProps) {
+  const { slot, at, leader, ballot, value, commands, about, revision, cells } = column;
+  const end = Math.max(at + 0.1, ...[...cells.values()].flatMap((cell) => Object.values(cell)));
+  const share = (time: number): string => `${(Math.max(0, time - at) / (end - at)) * 100}%`;
+  return (
+    <section class="details" aria-label={`Slot ${slot}`}>
+      <h2>
+        Slot {slot}: {about.length > 0 ? about.slice(0, 3).join(', ') : valueWord(value, commands)}
+        {about.length < commands && about.length > 0
+          ? ` and ${commands - Math.min(3, about.length)} more`
+          : ''}
+      </h2>
+      <Help>
+        {leader === 0 ? 'First seen' : `Proposed by replica ${leader}`} at {clock(at)}
+        {ballot === '' ? '' : `, ballot ${ballot}`}
+        {revision === null ? '' : `, revision ${revision}`}. All took {shortTime(end - at)}.
+      </Help>
+      <div class="times" role="table" aria-label="Times after the proposal">
+        {rows.map(({ id }) => {
+          const cell = cells.get(id) ?? {};
+          const missing = board.isUntold(column, id) ? 'not told' : '–';
+          return (
+            <div key={id} role="row">
+              <span role="rowheader">Replica {id}</span>
+              <div class="line" aria-hidden="true">
+                {cell.accepted !== undefined && (
+                  <i
+                    class="writing"
+                    style={{
+                      left: share(cell.accepted),
+                      width: `calc(${share(cell.durable ?? end)} - ${share(cell.accepted)})`,
+                    }}
+                  />
+                )}
+                {STAGES.map((stage) =>
+                  cell[stage] === undefined ? null : (
+                    <i key={stage} class={`mark ${stage}`} style={{ left: share(cell[stage] ?? 0) }} />
+                  ),
+                )}
+              </div>
+              <span class="numbers">
+                {STAGES.map((stage) => (
+                  <span key={stage} role="cell" class={stage}>
+                    {STAGE_WORDS[stage]}{' '}
+                    {cell[stage] === undefined ? missing : shortTime(Math.max(0, (cell[stage] ?? 0) - at))}
+                  </span>
+                ))}
+              </span>
+            </div>
+          );
+        })}
+      </div>
     </section>
   );
 }

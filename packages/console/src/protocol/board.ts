@@ -3,8 +3,8 @@
  * each replica did there. The live view and the player of traces show the same board. No step comes before its
  * cause, but some steps are missing.
  */
-import { STAGES, type Stage, type Step } from './step.js';
-import { commandWord, SIGNS_OF_LIFE } from './words.js';
+import { clock, shortTime } from '../parts/format.js';
+import { commandWord, SIGNS_OF_LIFE, type Stage, STAGES, type Step } from './step.js';
 
 /** The time at which a replica reached each stage of a slot, in ms. */
 export type Cell = Partial<Record<Stage, number>>;
@@ -240,4 +240,66 @@ export function furthest(cell: Cell | undefined): Stage | null {
   if (cell !== undefined && cell.durable === undefined && STAGES.some((stage) => cell[stage] !== undefined))
     return 'accepted';
   return STAGES.findLast((stage) => cell?.[stage] !== undefined) ?? null;
+}
+
+// How an election went, in sentences. Pure.
+
+/** @param voters how many replicas vote. Others may be on the board, too */
+export function electionStory(
+  { candidate, at, wonAt, phase, promises }: ElectionColumn,
+  voters: number,
+): string {
+  const others = [...promises.keys()].filter((id) => id !== candidate).sort((a, b) => a - b);
+  const promised =
+    others.length === 0
+      ? 'No other replica has promised to follow.'
+      : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised to follow. With its own promise that is ${others.length + 1} of ${voters}.`;
+  return `${promised} ${outcome(wonAt, at, phase, voters)}`;
+}
+
+function outcome(wonAt: number | null, at: number, phase: string, voters: number): string {
+  if (wonAt !== null) return `It leads since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
+  return phase === 'lost'
+    ? 'It gave way: another one had the promises that it takes to lead.'
+    : `It has not won yet: that takes the promises of ${Math.floor(voters / 2) + 1} of ${voters}.`;
+}
+
+export interface SlotLine {
+  readonly slot: number;
+  /** Null if the replica does not know the ballot. */
+  readonly ballot: string | null;
+  readonly value: 'batch' | 'configuration' | 'noop';
+  readonly commands: readonly { readonly kind: string; readonly key?: string }[];
+  readonly bytes: number;
+  readonly revision: number;
+  readonly replicas: readonly (Readonly<Record<string, number | null>> & { readonly id: number })[];
+}
+
+/** Puts a line of `GET /v1/slots` on the board. Its times are on one clock already. */
+export function applyLine(
+  board: Board,
+  { slot, ballot: known, value, commands, bytes, revision, replicas }: SlotLine,
+): void {
+  const ballot = known ?? '';
+  const first = Math.min(
+    ...replicas.flatMap((replica) => STAGES.map((stage) => replica[stage] ?? Number.POSITIVE_INFINITY)),
+  );
+  const leader = replicas.find(({ proposed }) => typeof proposed === 'number');
+  const at = leader?.['proposed'] ?? first;
+  if (!Number.isFinite(at)) return;
+  if (!board.slot(slot)?.leader) {
+    const requests = commands.slice(0, 5).map(({ kind, key }, i) => {
+      const request = `slot ${slot}: ${i}`;
+      board.apply({ type: 'received', at: 0, request, kind, key: key ?? null });
+      return request;
+    });
+    const what = { slot, ballot, value, commands: commands.length, bytes, requests };
+    board.apply({ type: 'proposed', at, replica: leader?.id ?? 0, ...what });
+  }
+  for (const each of replicas) {
+    const stages = STAGES.flatMap((stage) => (typeof each[stage] === 'number' ? [[stage, each[stage]]] : []));
+    if (stages.length > 0) board.remember(slot, each.id, Object.fromEntries(stages) as Cell);
+  }
+  const column = board.slot(slot);
+  if (column !== undefined) column.revision ??= revision;
 }

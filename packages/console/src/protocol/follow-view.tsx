@@ -1,12 +1,13 @@
 /** Follows one request of a client through the replicas in slow motion, after it has happened. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
+import { Button, Help } from '../parts/basics.js';
 import { shortTime } from '../parts/format.js';
+import { Arrows, LaneNames } from '../parts/lanes.js';
 import { onSteps } from '../state/live-steps.js';
 import { PlayerButtons, usePlayer } from './player.js';
-import type { Step } from './step.js';
+import { sentenceOf, type Step } from './step.js';
 import { begins, isOver, type Scene, storyOf } from './story.js';
-import { sentenceOf } from './words.js';
 
 const SCENE_MS = 1_100;
 const STEPS_KEPT = 4_000;
@@ -49,15 +50,15 @@ export function FollowView({ ids, wanted, onClose }: FollowViewProps) {
         <h2>
           {scenes.value.length === 0 ? 'Waiting for the next put or read…' : 'One request, step by step'}
         </h2>
-        <button type="button" class="quiet" onClick={onClose}>
+        <Button class="quiet" onClick={onClose}>
           Close
-        </button>
+        </Button>
       </header>
       {scenes.value.length === 0 ? (
-        <p class="help">
+        <Help>
           Any client will do: this page, kvctl, a program. It is shown slowly, in the order in which it
           happened.
-        </p>
+        </Help>
       ) : (
         <Story scenes={scenes.value} ids={ids} />
       )}
@@ -87,19 +88,11 @@ function Story({ scenes, ids }: { readonly scenes: readonly Scene[]; readonly id
     <>
       <PlayerButtons player={player} length={scenes.length} />
       <div class="story">
-        <div class="lanes names" aria-hidden="true">
-          <svg width="100%" height="24">
-            {lanes.map((id, i) => (
-              <text key={id} x={middle(i, lanes.length)} y="16">
-                {id === 0 ? 'client' : id}
-              </text>
-            ))}
-          </svg>
-        </div>
+        <LaneNames ids={lanes} height={24} baseline={16} />
         <ol ref={list} tabIndex={0} aria-label="Steps">
           {scenes.slice(0, at).map((scene, i) => (
             <li key={i} class={`${scene.step.type} ${i === at - 1 ? 'now' : ''}`}>
-              <Lanes scene={scene} lanes={lanes} />
+              <Arrows ids={lanes} from={scene.from} to={scene.to} />
               <time>{shortTime(Math.max(0, scene.step.at - began))}</time>
               <p>
                 {sentenceOf(scene.step)}
@@ -110,31 +103,5 @@ function Story({ scenes, ids }: { readonly scenes: readonly Scene[]; readonly id
         </ol>
       </div>
     </>
-  );
-}
-
-function middle(i: number, count: number): string {
-  return `${((i + 0.5) / count) * 100}%`;
-}
-
-function Lanes({ scene, lanes }: { readonly scene: Scene; readonly lanes: readonly number[] }) {
-  const x = (id: number): string => middle(Math.max(0, lanes.indexOf(id)), lanes.length);
-  const { from, to } = scene;
-  const place = from === 0 ? (to[0] ?? 0) : from;
-  return (
-    <div class="lanes">
-      <svg aria-hidden="true">
-        {lanes.map((id) => (
-          <line key={id} class="life" x1={x(id)} x2={x(id)} y1="0" y2="100%" />
-        ))}
-        {to.map((id) => (
-          <line key={id} class="arrow" x1={x(from)} x2={x(id)} y1="50%" y2="50%" />
-        ))}
-        {to.map((id) => (
-          <circle key={id} class="end" cx={x(id)} cy="50%" r="4" />
-        ))}
-        <circle class="doer" cx={x(from === 0 ? 0 : place)} cy="50%" r="6" />
-      </svg>
-    </div>
   );
 }

@@ -1,10 +1,10 @@
 /** The board of the live cluster. It goes on while other views are open, so that nobody misses an election. */
 import { effect, signal } from '@preact/signals';
+import { allLines } from '../api/streams.js';
 import { connection, replicas } from '../state/cluster.js';
 import { onElections, onSteps } from '../state/live-steps.js';
 import { isAdmin } from '../state/session.js';
-import { Board } from './board.js';
-import { recall } from './recall.js';
+import { applyLine, Board, type SlotLine } from './board.js';
 import type { Step } from './step.js';
 
 export const board = new Board();
@@ -57,3 +57,16 @@ effect(() => {
 effect(() => {
   if (connection.value === 'open' && isAdmin.value) void recall(board).then(draw);
 });
+
+// Fills the board with the slots from before the page was opened (`GET /v1/slots`).
+
+const SLOTS = 30;
+
+/** Does nothing if the replica has no such path, as in release 0.1.0. */
+async function recall(board: Board): Promise<void> {
+  try {
+    for (const line of await allLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applyLine(board, line);
+  } catch {
+    // If the past cannot be read, the board begins with the present.
+  }
+}

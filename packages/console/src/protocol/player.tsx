@@ -1,6 +1,7 @@
 /** Plays a list of steps: forwards and back, one at a time or by itself. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
+import { Button } from '../parts/basics.js';
 
 export interface Player {
   /** How many steps are shown. */
@@ -39,19 +40,13 @@ export function PlayerButtons({ player, length }: { readonly player: Player; rea
   };
   return (
     <div class="player" role="group" aria-label="Steps" onKeyDown={onKey}>
-      <button type="button" title="To the beginning" onClick={() => go(0)}>
+      <Button title="To the beginning" onClick={() => go(0)}>
         |◀
-      </button>
-      <button
-        type="button"
-        title="A step back (arrow left)"
-        disabled={at.value === 0}
-        onClick={() => go(at.value - 1)}
-      >
+      </Button>
+      <Button title="A step back (arrow left)" disabled={at.value === 0} onClick={() => go(at.value - 1)}>
         ◀ back
-      </button>
-      <button
-        type="button"
+      </Button>
+      <Button
         class="main"
         onClick={() => {
           playing.value = isAtEnd || !playing.value;
@@ -59,18 +54,13 @@ export function PlayerButtons({ player, length }: { readonly player: Player; rea
         }}
       >
         {isAtEnd ? 'Play again' : playing.value ? 'Pause' : 'Play'}
-      </button>
-      <button
-        type="button"
-        title="A step on (arrow right)"
-        disabled={at.value >= length}
-        onClick={() => go(at.value + 1)}
-      >
+      </Button>
+      <Button title="A step on (arrow right)" disabled={at.value >= length} onClick={() => go(at.value + 1)}>
         next ▶
-      </button>
-      <button type="button" title="To the end" onClick={() => go(length)}>
+      </Button>
+      <Button title="To the end" onClick={() => go(length)}>
         ▶|
-      </button>
+      </Button>
       <input
         type="range"
         aria-label="Place in the steps"

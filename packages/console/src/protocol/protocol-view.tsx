@@ -1,35 +1,37 @@
 /** The protocol at work: what each replica does with each change, live, or from a trace of the simulator. */
 import { useSignal } from '@preact/signals';
 import { call, sentenceOf } from '../api/call.js';
-import { Empty, Problem } from '../parts/basics.js';
 import { BreakButtons } from '../cluster/break-buttons.js';
+import { Button, Empty, Help, Problem } from '../parts/basics.js';
+import { setting, useAttempt } from '../parts/hooks.js';
 import { CutButtons, CutsNow } from '../scenarios/cuts-view.js';
 import { isListening, members } from '../state/cluster.js';
 import { local } from '../state/local.js';
 import { BoardView } from './board-view.js';
 import { FollowView } from './follow-view.js';
 import { board, isHeld, version } from './live-board.js';
-import { type Trace, readTrace } from './trace.js';
 import { TraceView } from './trace-view.js';
+import { readTrace, type Trace } from './trace.js';
 
 /** The key that the page writes for a trial. No program uses this name. */
 const TRIAL_KEY = 'kvd/console/hello';
 
 export function ProtocolView() {
   const trace = useSignal<Trace | null>(null);
-  const problem = useSignal('');
-  const open = async (file: File | undefined): Promise<void> => {
+  const { problem, run } = useAttempt();
+  const open = (file: File | undefined): void => {
     if (file === undefined) return;
-    problem.value = '';
-    try {
-      trace.value = readTrace(await file.text(), file.name);
-    } catch (error) {
-      problem.value = `${file.name} cannot be played: ${sentenceOf(error)}`;
-    }
+    run(async () => {
+      try {
+        trace.value = readTrace(await file.text(), file.name);
+      } catch (error) {
+        throw new Error(`${file.name} cannot be played: ${sentenceOf(error)}`);
+      }
+    });
   };
   const onDrop = (event: DragEvent): void => {
     event.preventDefault();
-    void open(event.dataTransfer?.files[0]);
+    open(event.dataTransfer?.files[0]);
   };
   return (
     <div class="protocol" onDragOver={(event) => event.preventDefault()} onDrop={onDrop}>
@@ -37,20 +39,14 @@ export function ProtocolView() {
       {trace.value === null ? (
         <Live />
       ) : (
-        <TraceView
-          key={trace.value.name}
-          trace={trace.value}
-          onClose={() => {
-            trace.value = null;
-          }}
-        />
+        <TraceView key={trace.value.name} trace={trace.value} onClose={setting(trace, null)} />
       )}
       <label class="open-trace">
         <span>
           Play a trace of the simulator: drop the file here, or choose it.{' '}
           <code>kvd-sim --seed N --trace-file FILE</code> writes one.
         </span>
-        <input type="file" onChange={({ currentTarget }) => void open(currentTarget.files?.[0])} />
+        <input type="file" onChange={({ currentTarget }) => open(currentTarget.files?.[0])} />
       </label>
     </div>
   );
@@ -63,74 +59,53 @@ function Live() {
   /** Counts the requests that were followed, so that each gets a new view; 0: none. */
   const following = useSignal(0);
   const wanted = useSignal('');
-  const problem = useSignal('');
-  const request = async (method: 'PUT' | 'GET'): Promise<void> => {
+  const { problem, run } = useAttempt();
+  const request = (method: 'PUT' | 'GET'): void => {
     following.value += 1;
     wanted.value = TRIAL_KEY;
-    problem.value = '';
-    try {
-      const body = new TextEncoder().encode(new Date().toISOString());
-      await call(`/v1/kv/${TRIAL_KEY}`, method === 'PUT' ? { method, body } : { method });
-    } catch (error) {
-      problem.value = sentenceOf(error);
-    }
+    const body = new TextEncoder().encode(new Date().toISOString());
+    run(() => call(`/v1/kv/${TRIAL_KEY}`, method === 'PUT' ? { method, body } : { method }));
   };
   return (
     <>
       <header class="title">
         <h1>How the replicas agree</h1>
-        <p class="help">
+        <Help>
           The leader gives each change the next slot of one log. A change is chosen once more than half of the
           replicas have it on disk.
-        </p>
+        </Help>
       </header>
       <div class="actions">
-        <button
-          type="button"
+        <Button
           class="main"
           disabled={!isListening.value}
           title={`Stores the time under the key ${TRIAL_KEY}, and follows that`}
-          onClick={() => void request('PUT')}
+          onClick={() => request('PUT')}
         >
           Put something and follow it
-        </button>
-        <button
-          type="button"
+        </Button>
+        <Button
           disabled={!isListening.value}
           title={`Reads the key ${TRIAL_KEY}, and follows that`}
-          onClick={() => void request('GET')}
+          onClick={() => request('GET')}
         >
           Read it and follow
-        </button>
-        <button
-          type="button"
+        </Button>
+        <Button
           onClick={() => {
             following.value += 1;
             wanted.value = '';
           }}
         >
           Follow the next put or read
-        </button>
-        <button
-          type="button"
-          aria-pressed={isHeld.value}
-          onClick={() => {
-            isHeld.value = !isHeld.value;
-          }}
-        >
+        </Button>
+        <Button aria-pressed={isHeld.value} onClick={setting(isHeld, !isHeld.value)}>
           {isHeld.value ? 'Go on' : 'Hold the picture'}
-        </button>
+        </Button>
       </div>
       <Problem text={problem.value} />
-      {following.value === 0 ? null : (
-        <FollowView
-          key={following.value}
-          ids={ids}
-          wanted={wanted.value}
-          onClose={() => {
-            following.value = 0;
-          }}
-        />
+      {following.value !== 0 && (
+        <FollowView key={following.value} ids={ids} wanted={wanted.value} onClose={setting(following, 0)} />
       )}
       <CutsNow />
       <BreakHere ids={ids} />

@@ -50,32 +50,18 @@ export function storyOf(steps: readonly Step[], request: string, members: readon
   return own.sort((a, b) => a.at - b.at).map((step) => ({ step, ...partiesOf(step, leader, ids) }));
 }
 
-function partiesOf(
-  step: Step,
-  leader: number,
-  ids: readonly number[],
-): { from: number; to: readonly number[] } {
+function partiesOf(step: Step, leader: number, ids: readonly number[]): Omit<Scene, 'step'> {
   const { type, replica = 0, from, to = 0 } = step;
   const others = ids.filter((id) => id !== replica);
-  switch (type) {
-    case 'received':
-      return from === 'client' ? { from: 0, to: [replica] } : { from: replica, to: [] };
-    case 'forwarded':
-      return { from: replica, to: [to] };
-    case 'proposed':
-      return { from: replica, to: others };
-    case 'read':
-      return step.phase === 'asked' ? { from: replica, to: others } : { from: replica, to: [] };
-    case 'durable':
-      return { from: replica, to: replica === leader || leader === 0 ? [] : [leader] };
-    case 'answered': {
-      // The name of a request that came from another replica begins with that one's number.
-      const asker = Number(step.request?.split(':')[0]);
-      return { from: replica, to: asker === replica ? [0] : [asker] };
-    }
-    default:
-      return { from: replica, to: [] };
-  }
+  if (type === 'received' && from === 'client') return { from: 0, to: [replica] };
+  if (type === 'forwarded') return { from: replica, to: [to] };
+  if (type === 'proposed' || (type === 'read' && step.phase === 'asked'))
+    return { from: replica, to: others };
+  if (type === 'durable' && replica !== leader && leader !== 0) return { from: replica, to: [leader] };
+  if (type !== 'answered') return { from: replica, to: [] };
+  // The name of a request that came from another replica begins with that one's number.
+  const asker = Number(step.request?.split(':')[0]);
+  return { from: replica, to: [asker === replica ? 0 : asker] };
 }
 
 /**

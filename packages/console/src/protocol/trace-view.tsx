@@ -1,10 +1,11 @@
 /** Plays a trace: the board as it was at each step, forwards and back, to where a rule broke. */
 import { useComputed, useSignal } from '@preact/signals';
+import { Button } from '../parts/basics.js';
 import { clock } from '../parts/format.js';
 import { BoardView } from './board-view.js';
 import { PlayerButtons, usePlayer } from './player.js';
+import { sentenceOf } from './step.js';
 import { boardAt, type Trace } from './trace.js';
-import { sentenceOf } from './words.js';
 
 const STEP_MS = 350;
 /** How many steps before the present one are listed. */
@@ -28,9 +29,9 @@ export function TraceView({ trace, onClose }: { readonly trace: Trace; readonly 
         <h1>
           {trace.scenario}, seed {trace.seed}
         </h1>
-        <button type="button" class="quiet" onClick={onClose}>
+        <Button class="quiet" onClick={onClose}>
           Back to the live cluster
-        </button>
+        </Button>
       </header>
       <p class={brokenAt === null ? 'help' : 'problem'}>
         {brokenAt === null
@@ -39,16 +40,12 @@ export function TraceView({ trace, onClose }: { readonly trace: Trace; readonly 
       </p>
       <PlayerButtons player={player} length={steps.length} />
       <div class="actions">
-        <button type="button" onClick={() => toMessage(-1)}>
-          Message before
-        </button>
-        <button type="button" onClick={() => toMessage(1)}>
-          Next message
-        </button>
-        {brokenAt === null ? null : (
-          <button type="button" class="main" onClick={() => player.go(brokenAt)}>
+        <Button onClick={() => toMessage(-1)}>Message before</Button>
+        <Button onClick={() => toMessage(1)}>Next message</Button>
+        {brokenAt !== null && (
+          <Button class="main" onClick={() => player.go(brokenAt)}>
             To where the rule broke
-          </button>
+          </Button>
         )}
       </div>
       <ol class="log" aria-live="polite">

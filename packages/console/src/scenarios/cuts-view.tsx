@@ -1,34 +1,33 @@
 /** Buttons that cut links and groups of a cluster for trying, and what is cut now. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import { sentenceOf } from '../api/call.js';
-import { Problem } from '../parts/basics.js';
-import { members } from '../state/cluster.js';
+import { Button, Help, Problem } from '../parts/basics.js';
+import { useAttempt } from '../parts/hooks.js';
+import { askedId, leadership, members, turnTo } from '../state/cluster.js';
 import { inflict, local, lookForLocal } from '../state/local.js';
 import { hrefOf } from '../state/route.js';
-import { cut, type Sides, trials } from './cuts.js';
 
 const LOOK_MS = 1_000;
 
 /** The lesson on the live cluster, with one click. */
 export function TryLive({ lesson }: { readonly lesson: string }) {
-  const attempt = useAttempt();
+  const { isBusy, problem, run } = useAttempt();
   if (local.value === null) return null;
   const trial = trials()[lesson];
   return (
     <section class="try-live" aria-label="On this cluster">
       <h2>The same on this cluster</h2>
       {trial === undefined ? (
-        <p class="help">{LEFT_OUT[lesson] ?? 'Nobody leads at the moment.'}</p>
+        <Help>{LEFT_OUT[lesson] ?? 'Nobody leads at the moment.'}</Help>
       ) : (
         <p>
-          <button type="button" disabled={attempt.isBusy} onClick={() => attempt.run(() => cut(trial.sides))}>
+          <Button disabled={isBusy.value} onClick={() => run(() => cut(trial.sides))}>
             {trial.title}
-          </button>{' '}
+          </Button>{' '}
           It mends after 30 s. <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
         </p>
       )}
-      <Problem text={attempt.problem} />
+      <Problem text={problem.value} />
       <CutsNow />
     </section>
   );
@@ -42,7 +41,7 @@ const LEFT_OUT: Readonly<Record<string, string>> = {
 
 /** Cuts any link, or any group. */
 export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
-  const attempt = useAttempt();
+  const { isBusy, problem, run } = useAttempt();
   const group = useSignal<readonly number[]>([]);
   const chosen = group.value.filter((id) => ids.includes(id));
   const others = ids.filter((id) => !chosen.includes(id));
@@ -50,9 +49,9 @@ export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
     group.value = chosen.includes(id) ? chosen.filter((other) => other !== id) : [...chosen, id];
   };
   const button = (title: string, sides: Sides) => (
-    <button key={title} type="button" disabled={attempt.isBusy} onClick={() => attempt.run(() => cut(sides))}>
+    <Button key={title} disabled={isBusy.value} onClick={() => run(() => cut(sides))}>
       {title}
-    </button>
+    </Button>
   );
   if (ids.length < 2) return null;
   return (
@@ -68,23 +67,22 @@ export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
             <input type="checkbox" checked={chosen.includes(id)} onChange={() => turn(id)} /> {id}
           </label>
         ))}
-        <button
-          type="button"
-          disabled={attempt.isBusy || chosen.length === 0 || others.length === 0}
-          onClick={() => attempt.run(() => cut([chosen, others]))}
+        <Button
+          disabled={isBusy.value || chosen.length === 0 || others.length === 0}
+          onClick={() => run(() => cut([chosen, others]))}
         >
           Cut off from the others
-        </button>
+        </Button>
       </div>
-      <p class="help">What is cut here mends after 30 s, also when this page is closed.</p>
-      <Problem text={attempt.problem} />
+      <Help>What is cut here mends after 30 s, also when this page is closed.</Help>
+      <Problem text={problem.value} />
     </>
   );
 }
 
 /** What is cut now, and for how long. */
 export function CutsNow() {
-  const attempt = useAttempt();
+  const { isBusy, problem, run } = useAttempt();
   const cuts = local.value?.cuts ?? [];
   const isAny = cuts.length > 0;
   useEffect(() => {
@@ -98,32 +96,51 @@ export function CutsNow() {
     <p class="cuts-now">
       <span role="status">Cut: {cuts.map(({ between: [a, b] }) => `${a} – ${b}`).join(', ')}.</span> It mends
       in {seconds} s.{' '}
-      <button
-        type="button"
-        disabled={attempt.isBusy}
-        onClick={() => attempt.run(() => inflict({ do: 'mend' }))}
-      >
+      <Button disabled={isBusy.value} onClick={() => run(() => inflict({ do: 'mend' }))}>
         Mend it now
-      </button>
-      <Problem text={attempt.problem} />
+      </Button>
+      <Problem text={problem.value} />
     </p>
   );
 }
 
-/** Runs one request at a time, and keeps what went wrong with the last one. */
-function useAttempt() {
-  const isBusy = useSignal(false);
-  const problem = useSignal('');
-  const run = (task: () => Promise<void>): void => {
-    isBusy.value = true;
-    problem.value = '';
-    void task()
-      .catch((error: unknown) => {
-        problem.value = sentenceOf(error);
-      })
-      .finally(() => {
-        isBusy.value = false;
-      });
+// Cutting the network of a cluster on this machine. The replicas mend it by themselves.
+
+/** Groups of replicas that will not reach each other. */
+export type Sides = readonly (readonly number[])[];
+
+/** @throws ApiError */
+async function cut(sides: Sides): Promise<void> {
+  await inflict({ do: 'cut', sides });
+  // The page turns to the replica that hears most of the others: there one sees what happens next.
+  const heard = (a: number): number => members.value.filter(({ id }) => !isBetween(a, id, sides)).length;
+  const [best] = members.value.toSorted((a, b) => heard(b.id) - heard(a.id));
+  if (best !== undefined && heard(best.id) > heard(askedId.value)) await turnTo(best);
+}
+
+function isBetween(a: number, b: number, sides: Sides): boolean {
+  const [sideOfA, sideOfB] = [a, b].map((id) => sides.findIndex((side) => side.includes(id)));
+  return sideOfA !== -1 && sideOfB !== -1 && sideOfA !== sideOfB;
+}
+
+export interface Trial {
+  readonly title: string;
+  readonly sides: Sides;
+}
+
+/** What can be cut with one click, by the lesson that it belongs to. */
+function trials(): Readonly<Record<string, Trial>> {
+  const ids = members.value.map(({ id }) => id);
+  const leader = leadership.value?.leader ?? 0;
+  const others = ids.filter((id) => id !== leader);
+  const [first = 0] = others;
+  if (leader === 0 || first === 0) return {};
+  return {
+    minority: { title: `Cut replica ${leader}, the leader, off from the others`, sides: [[leader], others] },
+    duel: { title: 'Cut everybody off: afterwards, all want to lead', sides: ids.map((id) => [id]) },
+    'half-accepted': {
+      title: `Cut the link between replica ${leader}, the leader, and replica ${first}`,
+      sides: [[leader], [first]],
+    },
   };
-  return { isBusy: isBusy.value, problem: problem.value, run };
 }

@@ -2,17 +2,15 @@
  * What the page knows of the replicas. With an admin's token it hears all changes from `GET /v1/live`. With
  * another token it asks this replica for its own status now and then.
  */
+import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
 import { computed, effect, signal } from '@preact/signals';
-import { findings, type Finding, type ReplicaHealth } from '@kvd/health';
-import { ApiError, asked, isCutOff, reach } from '../api/call.js';
+import { asked, isCutOff, isRefusal, reach } from '../api/call.js';
 import { serverEvents } from '../api/streams.js';
 import type { Leadership, Member, ReplicaEvent, Status } from '../api/types.js';
 import type { Step } from '../protocol/step.js';
+import { goOnWith, ownCluster, readStatus, remember, remembered } from './identity.js';
 import { hearElections, hearSteps } from './live-steps.js';
 import { local, lookForLocal, processOf } from './local.js';
-import { ownCluster, readStatus } from './identity.js';
-import { goOnWith } from './other-replica.js';
-import { remember, remembered } from './remembered.js';
 import { begin, hasProblem, isAdmin } from './session.js';
 
 const RETRY_MS = 1_000;
@@ -175,7 +173,7 @@ export async function follow(signal: AbortSignal): Promise<void> {
     } catch (error) {
       if (signal.aborted) return;
       // Tokens were turned on, or this one has ended.
-      if (error instanceof ApiError && (error.status === 401 || error.status === 403)) await begin();
+      if (isRefusal(error, 401) || isRefusal(error, 403)) await begin();
       else if (asked.peek() === from) {
         if (reach.peek() === 'open') reach.value = 'silent';
         if (!(await goOn())) connection.value = 'lost';

@@ -47,3 +47,8 @@ export function hrefOfKey(key: Bytes): string {
 export function go(view: string, query: Readonly<Record<string, Bytes | undefined>> = {}): void {
   location.hash = hrefOf(view, query);
 }
+
+/** The field `was` of a place in Data, which shows it as it was at a revision. 0: as it is. */
+export function wasOf(revision: number): string | undefined {
+  return revision === 0 ? undefined : String(revision);
+}

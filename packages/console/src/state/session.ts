@@ -1,13 +1,10 @@
 /** The token that this page uses, and what it may see. */
 import { computed, signal } from '@preact/signals';
-import { ApiError, callJson, isCutOff, reach, sentenceOf } from '../api/call.js';
 import { type Bytes, bytesIn } from '../api/bytes.js';
+import { callJson, isCutOff, isRefusal, reach, sentenceOf, token } from '../api/call.js';
 import type { Auth, RangeFields } from '../api/types.js';
-import { readStatus } from './identity.js';
+import { goOnWith, readStatus, remembered } from './identity.js';
 import { isIn, type KeyRange, type Span, spanOf, spansWithin } from './key-range.js';
-import { goOnWith } from './other-replica.js';
-import { remembered } from './remembered.js';
-import { keepToken, token } from './token.js';
 
 export type Session =
   | { readonly phase: 'asking' }
@@ -20,26 +17,32 @@ const PATIENCE_MS = 1_000;
 
 export const session = signal<Session>({ phase: 'asking' });
 
+/** What the replica said of the token; undefined until the page is in. */
+const rights = computed(() => (session.value.phase === 'in' ? session.value.auth : undefined));
+
+/** The name of the token in use. Undefined: the cluster has no tokens, or the page is not in. */
+export const tokenName = computed(() => (rights.value?.enabled ? (rights.value.name ?? '') : undefined));
+
 /** May this page see the replicas at work, members and tokens? */
-export const isAdmin = computed(() => {
-  const now = session.value;
-  return now.phase === 'in' && (!now.auth.enabled || now.auth.admin === true);
-});
+export const isAdmin = computed(() => rights.value?.enabled === false || rights.value?.admin === true);
 
 /** The prefixes at which Data begins: those that the token may read, or all keys. */
 export const readable = computed<readonly Bytes[]>(() => {
-  const now = session.value;
-  if (now.phase !== 'in' || !now.auth.enabled || now.auth.admin === true) return [''];
-  const all = (now.auth.grants ?? []).map((grant) => bytesIn(grant, 'prefix'));
+  if (rights.value === undefined || isAdmin.value) return [''];
+  const all = (rights.value.grants ?? []).map((grant) => bytesIn(grant, 'prefix'));
   const widest = all.filter((one) => !all.some((other) => other !== one && one.startsWith(other)));
   return [...new Set(widest)].sort();
 });
 
 /** The rights of the token that are no prefix. */
-const ranges = computed<readonly KeyRange[]>(() => {
-  const now = session.value;
-  return now.phase === 'in' ? rangesIn(now.auth.ranges) : [];
-});
+const ranges = computed(() => rangesIn(rights.value?.ranges));
+
+const writable = computed<readonly Span[]>(() => [
+  ...(rights.value?.grants ?? [])
+    .filter(({ access }) => access === 'write')
+    .map((grant) => spanOf(bytesIn(grant, 'prefix'))),
+  ...ranges.value.filter(({ access }) => access !== 'read'),
+]);
 
 export const readableRanges = computed(() => ranges.value.filter(({ access }) => access !== 'write-only'));
 
@@ -72,27 +75,12 @@ export function mayReadKey(key: Bytes): boolean {
 }
 
 export function mayWrite(key: Bytes): boolean {
-  const now = session.value;
-  if (now.phase !== 'in') return false;
-  return (
-    isAdmin.value ||
-    ranges.value.some((range) => range.access !== 'read' && isIn(key, range)) ||
-    (now.auth.grants ?? []).some(
-      (grant) => grant.access === 'write' && key.startsWith(bytesIn(grant, 'prefix')),
-    )
-  );
+  return isAdmin.value || writable.value.some((span) => isIn(key, span));
 }
 
 /** May the token write some keys with this prefix? */
 export function mayWriteIn(prefix: Bytes): boolean {
-  const now = session.value;
-  const grants = now.phase === 'in' ? (now.auth.grants ?? []) : [];
-  const writable = ranges.value.filter(({ access }) => access !== 'read');
-  return (
-    mayWrite(prefix) ||
-    spansWithin(prefix, writable).length > 0 ||
-    grants.some((grant) => grant.access === 'write' && bytesIn(grant, 'prefix').startsWith(prefix))
-  );
+  return isAdmin.value || spansWithin(prefix, writable.value).length > 0;
 }
 
 /** Are the rights of this page not known yet? */
@@ -109,18 +97,15 @@ export async function begin(): Promise<void> {
     isCutOff.value = !ready;
     const auth = needsToken ? await callJson<Auth>('/v1/auth') : { enabled: false };
     const isStranger = auth.enabled && auth.name === undefined;
-    session.value = isStranger
-      ? { phase: 'token-needed', refusal: refusal() }
-      : { phase: 'in', auth, problem: '' };
+    session.value = isStranger ? tokenNeeded() : { phase: 'in', auth, problem: '' };
   } catch (error) {
     // The token of somebody who is logging in must not go to another cluster.
     if (reach.peek() === 'foreign' && session.peek().phase !== 'in') {
       session.value = { phase: 'token-needed', refusal: `${sentenceOf(error)}: load the page again` };
       return;
     }
-    const isRefused = error instanceof ApiError && error.status === 401;
-    session.value = isRefused
-      ? { phase: 'token-needed', refusal: refusal() }
+    session.value = isRefusal(error, 401)
+      ? tokenNeeded()
       : { phase: 'in', auth: { enabled: false }, problem: sentenceOf(error) };
   }
 }
@@ -139,16 +124,15 @@ async function findReplica(): Promise<void> {
   }
 }
 
-function refusal(): string {
-  return token.value === '' ? '' : 'This token is not valid, or has ended.';
+function tokenNeeded(): Session {
+  return {
+    phase: 'token-needed',
+    refusal: token.value === '' ? '' : 'This token is not valid, or has ended.',
+  };
 }
 
-export async function logIn(value: string): Promise<void> {
-  keepToken(value);
-  await begin();
-}
-
-export async function logOut(): Promise<void> {
-  keepToken('');
-  await begin();
+/** Logs in with a token. Empty: logs out. */
+export function showToken(value: string): Promise<void> {
+  token.value = value.trim();
+  return begin();
 }

@@ -1,7 +1,7 @@
-/** What is on the disk of each replica: its promise, and its log. */
+/** One moment of a lesson: the promise and the log on each disk, the messages, and what clients were told. */
 import { Term } from '../parts/basics.js';
-import { Dot } from './dot.js';
-import type { LessonReplica, LogEntry, Moment } from './lesson.js';
+import { Arrows, LaneNames } from '../parts/lanes.js';
+import type { LessonMessage, LessonReplica, LogEntry, Moment } from './lesson.js';
 
 const STATES: Readonly<Record<string, string>> = {
   leads: 'leads',
@@ -69,7 +69,7 @@ function Disk({ replica: { id, state, cutFrom, promised, log }, slots, before }:
       <th scope="row">
         {id}
         <small>{STATES[state] ?? state}</small>
-        {cutFrom.length === 0 ? null : <small class="cut">cut off from {cutFrom.join(' and ')}</small>}
+        {cutFrom.length > 0 && <small class="cut">cut off from {cutFrom.join(' and ')}</small>}
       </th>
       <td class={`promise ${before !== undefined && before.promised !== promised ? 'new' : ''}`}>
         <b>{promised === '' ? 'none' : promised}</b>
@@ -95,7 +95,7 @@ function Cell({ entry, isNew }: { readonly entry: LogEntry | undefined; readonly
       </b>
       <small>
         {ballot === '' ? 'learned' : `at ${ballot}`}
-        {isKnown ? <span title="This replica knows that it is chosen"> ✓</span> : null}
+        {isKnown && <span title="This replica knows that it is chosen"> ✓</span>}
       </small>
     </td>
   );
@@ -117,4 +117,77 @@ function Words() {
       <Term help="The list of the replicas that vote. It is in the log, like everything else.">members</Term>
     </p>
   );
+}
+
+// Who said what to whom since the moment before, and what clients were told. Heartbeats are left out.
+
+const SAYS: Readonly<Record<string, (message: LessonMessage) => string>> = {
+  prepare: ({ ballot }) => `“Promise me ballot ${ballot}, and tell me what you have accepted.”`,
+  promise: ({ ballot }) => `“I promise ${ballot}, and this is what I have accepted.”`,
+  nack: () => '“No: I have promised a higher ballot.”',
+  accept: ({ ballot, slot, value }) =>
+    `“Accept ${value === 'empty' ? 'an empty entry' : value} in slot ${slot}, at ballot ${ballot}.”`,
+  accepted: ({ value }) => `“I have ${value === 'empty' ? 'the empty entry' : value} on disk.”`,
+  chosen: () => '“This is what was chosen.”',
+};
+
+export function MessagesView({ now: { messages, replicas } }: { readonly now: Moment }) {
+  if (messages.length === 0) return null;
+  const ids = replicas.map(({ id }) => id);
+  return (
+    <section class="story said" aria-label="Messages">
+      <h2>What they said</h2>
+      <LaneNames ids={ids} height={18} baseline={13} />
+      <ol>
+        {messages.map((message, i) => (
+          <li key={i}>
+            <Arrows ids={ids} {...message} />
+            <p>
+              Replica {message.from} to {message.to.join(' and ')}:{' '}
+              {SAYS[message.message]?.(message) ?? message.message}
+              {message.lost.length > 0 && (
+                <em>
+                  {' '}
+                  {message.lost.length < message.to.length
+                    ? `Lost on the way to ${message.lost.join()}.`
+                    : 'Lost.'}
+                </em>
+              )}
+              {message.underWay.length > 0 && <em> Still under way.</em>}
+            </p>
+          </li>
+        ))}
+      </ol>
+    </section>
+  );
+}
+
+const ANSWERS: Readonly<Record<string, string>> = {
+  '': 'waits for an answer.',
+  done: 'was told: “It is stored.”',
+  unknown: 'was told: “Nobody knows whether it is stored.”',
+};
+
+export function ClientsView({ now: { clients } }: { readonly now: Moment }) {
+  if (clients.length === 0) return null;
+  return (
+    <section aria-label="Clients">
+      <h2>Clients</h2>
+      <ul class="clients">
+        {clients.map(({ value, replica, answer }) => (
+          <li key={value}>
+            <Dot value={value} />
+            The client who asked replica {replica} to store {value} {ANSWERS[answer] ?? answer}
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+const COLOURS: ReadonlySet<string> = new Set(['blue', 'green', 'orange']);
+
+/** A spot in the colour that a value names, so that the eye can follow it. Other entries have none. */
+function Dot({ value }: { readonly value: string }) {
+  return COLOURS.has(value) ? <i class={`dot of-${value}`} aria-hidden="true" /> : null;
 }
