@@ -62,20 +62,18 @@ function Inside({ problem }: { readonly problem: string }) {
       <main id="main">
         <Notices />
         <Problem text={problem} />
-        {offered.includes(view) ? <view.show key={view.name} /> : <NeedsAdmin title={view.title} />}
+        {offered.includes(view) ? (
+          <view.show key={view.name} />
+        ) : (
+          <section>
+            <h1>{view.title}</h1>
+            <Empty>This view needs the token of an admin.</Empty>
+          </section>
+        )}
       </main>
       <Announcer />
       <HelpBubble />
     </>
-  );
-}
-
-function NeedsAdmin({ title }: { readonly title: string }) {
-  return (
-    <section>
-      <h1>{title}</h1>
-      <Empty>This view needs the token of an admin.</Empty>
-    </section>
   );
 }
 
@@ -97,21 +95,16 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
           </a>
         ))}
       </nav>
-      <Who />
+      {tokenName.value !== undefined && (
+        <span class="who">
+          {tokenName.value}
+          <Button class="quiet" onClick={() => void showToken('')}>
+            Log out
+          </Button>
+        </span>
+      )}
       <ThemeButton />
     </header>
-  );
-}
-
-function Who() {
-  if (tokenName.value === undefined) return null;
-  return (
-    <span class="who">
-      {tokenName.value}
-      <Button class="quiet" onClick={() => void showToken('')}>
-        Log out
-      </Button>
-    </span>
   );
 }
 

@@ -56,10 +56,7 @@ export function hexOf(bytes: Bytes, between = ''): string {
 
 /** Writes the bytes as they stand in a URL. */
 export function encoded(bytes: Bytes): string {
-  return bytes.replace(
-    /[^\w.~/-]/g,
-    (one) => `%${one.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')}`,
-  );
+  return bytes.replace(/[^\w.~/-]/g, (one) => `%${hexOf(one).toUpperCase()}`);
 }
 
 /**
@@ -68,7 +65,7 @@ export function encoded(bytes: Bytes): string {
  */
 export function shown(bytes: Bytes): string {
   const text = textOf(bytes);
-  const hex = (one: string): string => `\\x${one.charCodeAt(0).toString(16).padStart(2, '0')}`;
+  const hex = (one: string): string => `\\x${hexOf(one)}`;
   if (text === null) return bytes.replace(/[^\x20-\x7e]/g, hex);
   return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}]/gu, (one) =>
     one.length === 1 && one < '\x80' ? hex(one) : `\\u{${one.codePointAt(0)?.toString(16)}}`,

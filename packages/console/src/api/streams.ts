@@ -20,12 +20,6 @@ export async function allLines<T>(path: string, options: CallOptions = {}): Prom
   return lines;
 }
 
-export interface ServerEvent {
-  readonly type: string;
-  readonly id: string;
-  readonly data: unknown;
-}
-
 /**
  * Calls `onEvent` for each event until the stream ends. EventSource is not used, because it cannot send a token.
  * @throws ApiError
@@ -33,13 +27,13 @@ export interface ServerEvent {
 export async function serverEvents(
   path: string,
   signal: AbortSignal,
-  onEvent: (event: ServerEvent) => void,
-  onOpen: () => void = () => {},
+  onEvent: (type: string, data: unknown) => void,
+  onOpen: () => void,
 ): Promise<void> {
   const { body } = await call(path, { signal, headers: { Accept: 'text/event-stream' } });
   onOpen();
   const parser = createParser({
-    onEvent: ({ event = 'message', id = '', data }) => onEvent({ type: event, id, data: JSON.parse(data) }),
+    onEvent: ({ event = 'message', data }) => onEvent(event, JSON.parse(data)),
   });
   for await (const text of textOf(body)) parser.feed(text);
 }

@@ -27,8 +27,8 @@ export interface Status {
   readonly local?: boolean;
   readonly version?: string;
   readonly uptimeMs?: number;
-  readonly compactRevision?: number;
   readonly watches?: number;
+
   readonly tls?: { readonly certExpires: string; readonly caExpires: string; readonly problem: string };
 }
 

@@ -3,7 +3,7 @@ import { signal, useSignal } from '@preact/signals';
 import { isRefusal, sentenceOf } from '../api/call.js';
 import { Button, Problem, Term } from '../parts/basics.js';
 import { useAttempt } from '../parts/hooks.js';
-import { members, replicas } from '../state/cluster.js';
+import { replicas, voters } from '../state/cluster.js';
 import { type Fault, inflict, processOf } from '../state/local.js';
 
 type FaultButton = readonly [fault: Fault, title: string, help: string];
@@ -81,12 +81,11 @@ export function BreakButtons({ id }: { readonly id: number }) {
 
 /** A value on the disks of a minority looks the same whether it was chosen or not. So it may be lost. */
 function wipeWarning(id: number): string {
-  const voters = members.value.filter(({ role }) => role !== 'learner');
-  const whole = voters.filter((voter) => {
+  const whole = voters.value.filter((voter) => {
     const other = replicas.value.get(voter.id);
     return voter.id !== id && other?.silent === false && other.last.status?.role !== 'learner';
   });
-  return whole.length > voters.length / 2
+  return whole.length > voters.value.length / 2
     ? 'It will get its data back from the others when it starts again.'
     : 'Then too few have their data, and this cluster cannot go on, not even after a new start. Bring the others back first.';
 }

@@ -1,8 +1,21 @@
 /** The cluster: what is wrong, who leads and why, and how each replica does. */
-import type { Finding } from '@kvd/health';
+import { useSignal } from '@preact/signals';
+import { jsonLines } from '../api/streams.js';
 import type { Member } from '../api/types.js';
 import { LastHour } from '../hour/hour-view.js';
-import { Button, Command, Curve, Empty, Help, type Parent, Problem, Term } from '../parts/basics.js';
+import {
+  Button,
+  Command,
+  Curve,
+  Empty,
+  Form,
+  Help,
+  type Parent,
+  Problem,
+  Select,
+  Term,
+  Verbatim,
+} from '../parts/basics.js';
 import { bytes, clock, count, duration, shortTime } from '../parts/format.js';
 import { useAttempt } from '../parts/hooks.js';
 import {
@@ -10,17 +23,17 @@ import {
   connection,
   isKnown,
   leadership,
-  members,
   nowMs,
+  otherMembers,
   problems,
   type Replica,
   replicas,
   turnTo,
+  voters,
 } from '../state/cluster.js';
-import { processOf } from '../state/local.js';
+import { local, processOf } from '../state/local.js';
 import { isAdmin } from '../state/session.js';
 import { BreakButtons } from './break-buttons.js';
-import { Drills } from './drills.js';
 
 export function ClusterView() {
   const all = [...replicas.value.values()];
@@ -33,10 +46,10 @@ export function ClusterView() {
   return (
     <>
       <Summary />
-      <Findings all={problems.value} />
+      <Findings />
       <section class="replicas" aria-label="Replicas">
         {all.map((replica) => (
-          <ReplicaCard key={replica.id} replica={replica} />
+          <ReplicaCard key={replica.id} {...replica} />
         ))}
       </section>
       <LastHour />
@@ -55,8 +68,8 @@ function Summary() {
   const worst = problems.value.find(({ severity }) => severity !== 'note')?.severity;
   const isOld = connection.value === 'lost';
   const title = { alarm: 'Needs help now', warning: 'Works, with something to mend' };
-  const voters = members.value.filter(({ role }) => role !== 'learner');
-  const spare = Math.ceil(voters.length / 2) - 1;
+  const votes = voters.value.length;
+  const spare = Math.ceil(votes / 2) - 1;
   return (
     <section class={`summary ${isOld ? 'old' : (worst ?? 'well')}`}>
       <h1>
@@ -68,11 +81,10 @@ function Summary() {
       </h1>
       <p>
         <Leader />
-        {worst === undefined && voters.length > 0 && (
+        {worst === undefined && votes > 0 && (
           <>
             {' '}
-            {voters.length} replicas{' '}
-            <Term help="Every change needs the yes of more than half of them.">vote</Term>:{' '}
+            {votes} replicas <Term help="Every change needs the yes of more than half of them.">vote</Term>:{' '}
             {spare === 0 ? 'none' : spare} of them may fail, and the cluster goes on.
           </>
         )}
@@ -84,10 +96,10 @@ function Summary() {
 
 /** Leads to the other replicas: one that is cut off hears nobody, though the others may be well. */
 function Elsewhere() {
-  const others = members.value.filter(({ id }) => id !== askedId.value);
-  const silent = others.filter(({ id }) => replicas.value.get(id)?.silent === true);
+  const others = otherMembers.value;
+  const areSilent = others.every(({ id }) => replicas.value.get(id)?.silent);
   const areDown = others.every(({ id }) => processOf(id) === 'stopped');
-  if (others.length === 0 || silent.length < others.length || areDown) return null;
+  if (!areSilent || areDown) return null;
   return (
     <div class="elsewhere">
       This is what replica {askedId.value} hears. If it is cut off, another one knows more: <OtherReplicas />
@@ -114,11 +126,11 @@ function Leader() {
   );
 }
 
-function Findings({ all }: { readonly all: readonly Finding[] }) {
-  if (all.length === 0) return null;
+function Findings() {
+  if (problems.value.length === 0) return null;
   return (
     <ul class="findings" aria-label="What is wrong, the worst first">
-      {all.map(({ severity, sentence, command }) => (
+      {problems.value.map(({ severity, sentence, command }) => (
         <li key={sentence} class={severity}>
           <p>{sentence}</p>
           {command !== '' && <Command text={command} />}
@@ -138,13 +150,11 @@ function OtherReplicas() {
   return (
     <>
       <span class="actions">
-        {members.value
-          .filter(({ id }) => id !== askedId.value)
-          .map((member) => (
-            <Button key={member.id} disabled={isBusy.value} onClick={() => rerun(() => turn(member))}>
-              Ask replica {member.id}
-            </Button>
-          ))}
+        {otherMembers.value.map((member) => (
+          <Button key={member.id} disabled={isBusy.value} onClick={() => rerun(() => turn(member))}>
+            Ask replica {member.id}
+          </Button>
+        ))}
       </span>
       <Problem text={problem.value} />
     </>
@@ -165,8 +175,7 @@ const ROLES: Readonly<Record<string, string>> = {
 const SILENT = { running: 'silent', stopped: 'not running', paused: 'paused', 'cut-off': 'cut off' } as const;
 
 /** One replica: its role, how far behind it is, its disk, load and certificate. */
-function ReplicaCard({ replica }: { readonly replica: Replica }) {
-  const { id, address, silent, heardMs, last, cpu } = replica;
+function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
   const { status, load } = last;
   const role = silent ? 'silent' : (status?.role ?? 'silent');
   return (
@@ -241,4 +250,86 @@ function behind(appliedThrough: number): string {
   const all = [...replicas.value.values()].map(({ last }) => last.status?.chosenThrough ?? 0);
   const lag = Math.max(0, Math.max(...all) - appliedThrough);
   return lag === 0 ? 'nothing' : count(lag);
+}
+
+interface Line {
+  readonly progress?: string;
+  readonly verdict?: string;
+  readonly report?: Readonly<Record<string, unknown>>;
+}
+
+const VERDICTS: Readonly<Record<string, string>> = {
+  passed: 'Passed: no client lost anything, and nobody saw anything wrong.',
+  failed: 'Failed.',
+  skipped: 'It cannot run on this machine.',
+};
+
+const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}.`;
+
+/** Runs a drill on a cluster of its own, and shows its verdict. */
+function Drills() {
+  const lines = useSignal<readonly Line[]>([]);
+  const { isBusy, problem, run, stop } = useAttempt();
+  const chosen = useSignal(0);
+  const drills = local.value?.drills ?? [];
+  const drill = drills[chosen.value];
+  if (drill === undefined) return null;
+  const play = async (signal: AbortSignal): Promise<void> => {
+    lines.value = [];
+    for await (const line of jsonLines<Line>('/v1/local', {
+      method: 'POST',
+      body: { drill: drill.name },
+      signal,
+    }))
+      lines.value = [...lines.value, line];
+  };
+  const end = lines.value.find(({ verdict }) => verdict !== undefined);
+  return (
+    <section class="drills" aria-label="Drills">
+      <h2>Drills</h2>
+      <Help>
+        A drill breaks a cluster of its own while clients use it, and then checks everything that they saw.
+        This cluster is not touched.
+      </Help>
+      <Form class="actions" onSend={() => run(play)}>
+        <Select
+          label="Drill"
+          options={drills.map(({ name }) => name)}
+          onChoice={(place) => (chosen.value = place)}
+        />
+        {isBusy.value ? (
+          // Two buttons with keys. If one button changed its meaning, a double click would start and stop the
+          // drill.
+          <Button key="stop" onClick={stop}>
+            Stop
+          </Button>
+        ) : (
+          <button key="run" type="submit">
+            Run
+          </button>
+        )}
+      </Form>
+      <p>{sentenceLike(drill.title)}</p>
+      <Problem text={problem.value} />
+      {end !== undefined && (
+        <p class={`verdict ${end.verdict}`}>
+          <b>{VERDICTS[end.verdict ?? ''] ?? end.verdict}</b>
+        </p>
+      )}
+      {lines.value.length > 0 && (
+        <Verbatim>
+          {lines.value
+            .flatMap(({ progress }) => progress ?? [])
+            .slice(-12)
+            .join('\n')}
+        </Verbatim>
+      )}
+      {end?.report !== undefined && (
+        <details>
+          <summary>The report</summary>
+          <Verbatim>{JSON.stringify(end.report, null, 2)}</Verbatim>
+        </details>
+      )}
+    </section>
+  );
 }

@@ -17,9 +17,8 @@ import {
   readableIn,
   readableRanges,
 } from '../state/session.js';
-import { followChanges, FOLLOWED_MAX, onChanges } from './entry.js';
-import { FolderList } from './folder-list.js';
-import { FolderRows } from './folder-rows.js';
+import { type FolderSide, followChanges, FOLLOWED_MAX, onChanges } from './entry.js';
+import { FolderList, FolderRows, type FolderRowsProps } from './folder-rows.js';
 import { HistoryView } from './history-view.js';
 import { KeyView } from './key-view.js';
 import { SearchView } from './search-view.js';
@@ -47,7 +46,7 @@ export function DataView() {
     const find = query.get('find') ?? '';
     if (side === 'key' && key !== undefined)
       return <KeyView key={`${key}@${then}`} name={key} then={then} back={back} />;
-    if (side === 'history') return <HistoryView key={at} range={{ prefix: at }} back={back} />;
+    if (side === 'history') return <HistoryView key={at} at={at} back={back} />;
     if (side === 'new') return <NewKey at={at} back={back} />;
     if (side === 'find') return <SearchView key={`${at}\n${find}`} at={at} text={find} back={back} />;
     return (
@@ -132,7 +131,7 @@ function Starts({ prefixes, refused }: StartsProps) {
   );
 }
 
-function Folder({ at, then, chosen }: { readonly at: Bytes; readonly then: number; readonly chosen: Bytes }) {
+function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list'>) {
   const spans = useMemo(() => readableIn(at), []);
   const list = useMemo(() => new FolderList(at, spans, then), []);
   const isFollowed = then === 0 && spans.length <= FOLLOWED_MAX;
@@ -160,7 +159,13 @@ function Folder({ at, then, chosen }: { readonly at: Bytes; readonly then: numbe
   return (
     <section class="folder" aria-label="Folder">
       <Path at={at} />
-      {then === 0 ? <FolderActions at={at} /> : <Then at={at} then={then} />}
+      {then === 0 ? (
+        <FolderActions at={at} />
+      ) : (
+        <p class="then">
+          As it was at revision {then}. <a href={hrefOf('data', { at })}>Back to now</a>
+        </p>
+      )}
       <FolderRows list={list} at={at} chosen={chosen} then={then} />
       <p class="help" aria-live="polite">
         {!isFollowed || isStale || connection.value !== 'open'
@@ -218,16 +223,8 @@ function FolderActions({ at }: { readonly at: Bytes }) {
   );
 }
 
-function Then({ at, then }: { readonly at: Bytes; readonly then: number }) {
-  return (
-    <p class="then">
-      As it was at revision {then}. <a href={hrefOf('data', { at })}>Back to now</a>
-    </p>
-  );
-}
-
 /** Asks for the name of a new key. Its value is then edited like any other. */
-function NewKey({ at, back }: { readonly at: Bytes; readonly back: string }) {
+function NewKey({ at, back }: FolderSide) {
   const name = useSignal('');
   return (
     <Form class="edit" onSend={() => go('data', { at, key: at + bytesOf(name.value) })}>

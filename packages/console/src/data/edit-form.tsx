@@ -38,8 +38,8 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   /** What is in the file that takes the place of bytes that are no text; null: none was chosen. */
   const file = useSignal<Bytes | null>(null);
   const isBinary = seen.value !== null && !isText(seen.value.value);
-  const isOutdated = entry?.revision !== seen.value?.revision;
-  const guard = seen.value === null ? 'if_absent' : `if_revision=${seen.value.revision}`;
+  const isOutdated = entry?.modRevision !== seen.value?.modRevision;
+  const guard = seen.value === null ? 'if_absent' : `if_revision=${seen.value.modRevision}`;
   const value = isBinary ? (file.value ?? seen.value?.value ?? '') : bytesOf(form.save(text.value));
   const broken = whyNoJson(stored, text.value);
   useEffect(() => {

@@ -7,29 +7,21 @@ import { whileSeen } from '../parts/visible.js';
 import { sleep } from '../state/cluster.js';
 import type { Span } from '../state/key-range.js';
 
-interface Line {
-  readonly modRevision: number;
-  readonly version: number;
-  readonly lease?: string;
-}
-
 export interface Entry {
   readonly value: Bytes;
-  readonly revision: number;
+  readonly modRevision: number;
   readonly version: number;
-  /** Empty: the key stays. */
-  readonly lease: string;
+  /** Absent: the key stays. */
+  readonly lease?: string;
 }
 
 /** Null: there is no such key. This is a scan of one key, for which it is no error that there is none. @throws ApiError */
 export async function readEntry(name: Bytes, then: number, signal: AbortSignal): Promise<Entry | null> {
-  const [line] = await allLines<Line>(
+  const [line] = await allLines<Entry>(
     `/v1/kv?from=${encoded(name)}&to=${encoded(`${name}\0`)}${atRevision(then)}`,
     { signal },
   );
-  if (line === undefined) return null;
-  const { modRevision, version, lease = '' } = line;
-  return { value: bytesIn(line, 'value'), revision: modRevision, version, lease };
+  return line === undefined ? null : { ...line, value: bytesIn(line, 'value') };
 }
 
 /** The part of a query that asks how it was at a revision. 0: as it is. */
@@ -92,7 +84,7 @@ async function watch(
       await serverEvents(
         `/v1/watch?from=${encoded(from)}&to=${encoded(to)}`,
         AbortSignal.any([signal, round.signal]),
-        ({ type, data }) => {
+        (type, data) => {
           if (type !== 'message' || typeof data !== 'object' || data === null) return;
           seen += 1;
           if (seen > PER_SECOND_MAX) round.abort();
@@ -113,4 +105,10 @@ async function watch(
     }
     await sleep(RETRY_MS);
   }
+}
+
+/** The props of what is open beside the folder `at`. `back` closes it. */
+export interface FolderSide {
+  readonly at: Bytes;
+  readonly back: string;
 }

@@ -1,12 +1,14 @@
 /** The rows of a folder. Only those on the screen are in the page, so a million of them scroll like ten. */
-import { useSignal } from '@preact/signals';
+import { signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
-import { type Bytes, bytesOf, shown } from '../api/bytes.js';
+import { type Bytes, bytesIn, bytesOf, encoded, shown } from '../api/bytes.js';
+import { sentenceOf } from '../api/call.js';
+import { allLines } from '../api/streams.js';
 import { Empty, Field, Form, Problem } from '../parts/basics.js';
 import { count } from '../parts/format.js';
+import { type Span, spanOf } from '../state/key-range.js';
 import { go, hasMoved, hrefOf, wasOf } from '../state/route.js';
-import { readEntry } from './entry.js';
-import { type FolderList, hasKeys } from './folder-list.js';
+import { atRevision, readEntry } from './entry.js';
 
 const ROW = 32;
 const AROUND = 12;
@@ -130,4 +132,149 @@ function JumpTo({ at, then }: Pick<FolderRowsProps, 'at' | 'then'>) {
       />
     </Form>
   );
+}
+
+// The keys and folders in a folder: loaded page by page, and kept as changes happen.
+
+export interface Row {
+  /** A whole key, or the prefix of a folder. */
+  readonly name: Bytes;
+  readonly isFolder: boolean;
+  readonly revision: number;
+  /** The revision of a change that came while the folder was open; 0: there was none. */
+  readonly changedAt: number;
+}
+
+const FIRST_PAGE = 200;
+const PAGE = 1_000;
+const RELOADED_MAX = 5_000;
+
+export class FolderList {
+  /** The rows are changed in place, since there may be many. `version` grows with each change. */
+  readonly rows: Row[] = [];
+  readonly version = signal(0);
+  readonly problem = signal('');
+  readonly isComplete = signal(false);
+  /** The first key of the next page. Empty: nothing was read yet. Null: all is there. */
+  #next: Bytes | null = '';
+  /** Which of the spans is read. */
+  #place = 0;
+  #loading: Promise<void> | null = null;
+  readonly #stop = new AbortController();
+  #round = new AbortController();
+
+  /**
+   * @param spans what the reader may see of the folder
+   * @param revision look at the folder as it was then; 0: as it is
+   */
+  constructor(
+    readonly prefix: Bytes,
+    readonly spans: readonly Span[],
+    readonly revision = 0,
+  ) {}
+
+  close(): void {
+    this.#stop.abort();
+    this.#round.abort();
+  }
+
+  /** Loads the next page, unless all is there or one is under way. */
+  more(): Promise<void> {
+    if (this.#next === null) return Promise.resolve();
+    this.#loading ??= this.#load(this.#next).then((isRead) => {
+      this.#loading = null;
+      // Whoever draws the rows then may ask for the next page.
+      if (isRead) this.version.value += 1;
+    });
+    return this.#loading;
+  }
+
+  /** Reads the folder again, as far as it was read. The old rows stay until then. */
+  async reload(): Promise<void> {
+    this.#round.abort();
+    await this.#loading;
+    this.#round = new AbortController();
+    if (this.#stop.signal.aborted) return;
+    this.#next = '';
+    await this.more();
+  }
+
+  /** False: there is nothing new. */
+  async #load(from: Bytes): Promise<boolean> {
+    try {
+      const first = Math.min(Math.max(FIRST_PAGE, this.rows.length), RELOADED_MAX);
+      if (from === '') this.#place = 0;
+      const lines = await this.#ask(from, from === '' ? first : PAGE);
+      if (from === '') this.rows.length = 0;
+      const more = lines.find((line) => 'more' in line);
+      if (more === undefined) this.#place += 1;
+      this.#next = more === undefined ? (this.spans[this.#place]?.from ?? null) : bytesIn(more, 'next');
+      for (const line of lines) {
+        const row = rowOf(line);
+        // A folder may be in several spans.
+        if (line !== more && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
+      }
+      this.isComplete.value = this.#next === null;
+      this.problem.value = '';
+      return true;
+    } catch (error) {
+      if (!this.#round.signal.aborted) this.problem.value = sentenceOf(error);
+      return false;
+    }
+  }
+
+  #ask(from: Bytes, limit: number): Promise<object[]> {
+    const { from: start = '', to = '' } = this.spans[this.#place] ?? {};
+    // A replica of an older release takes no end.
+    const end = to === spanOf(this.prefix).to ? '' : `&to=${encoded(to)}`;
+    const at = `&from=${encoded(from === '' ? start : from)}${end}`;
+
+    const path = `/v1/folders?prefix=${encoded(this.prefix)}&limit=${limit}${at}${atRevision(this.revision)}`;
+    return allLines<object>(path, { signal: this.#round.signal });
+  }
+
+  /** A key below this folder changed. */
+  async onChange(key: Bytes, isThere: boolean, revision: number): Promise<void> {
+    const slash = key.indexOf('/', this.prefix.length);
+    const isFolder = slash >= 0;
+    const name = isFolder ? key.slice(0, slash + 1) : key;
+    // This row was not loaded yet, and will come with the next page.
+    if (this.#next !== null && this.#next !== '' && name >= this.#next) return;
+    const stays = isThere || (isFolder && (await hasKeys(name)));
+    const place = this.#placeOf(name);
+    const isKnown = this.rows[place]?.name === name;
+    const rows = stays ? [{ name, isFolder, revision, changedAt: Date.now() }] : [];
+    this.rows.splice(place, isKnown ? 1 : 0, ...rows);
+    this.version.value += 1;
+  }
+
+  /** Where the name is, or belongs. */
+  #placeOf(name: Bytes): number {
+    let low = 0;
+    let high = this.rows.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if ((this.rows[middle]?.name ?? '') < name) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
+
+/** Is there a key with this beginning? If nobody can say, there may be one. */
+async function hasKeys(prefix: Bytes, revision = 0): Promise<boolean> {
+  try {
+    const lines = await allLines<object>(
+      `/v1/kv?prefix=${encoded(prefix)}&limit=1&keys_only${atRevision(revision)}`,
+    );
+    return lines.length > 0;
+  } catch {
+    return true;
+  }
+}
+
+function rowOf(line: object): Row {
+  const isFolder = 'folder' in line || 'folderBase64' in line;
+  const revision = 'modRevision' in line ? Number(line.modRevision) : 0;
+  return { name: bytesIn(line, isFolder ? 'folder' : 'key'), isFolder, revision, changedAt: 0 };
 }

@@ -4,19 +4,19 @@ import { useEffect } from 'preact/hooks';
 import { bytesField, bytesIn, bytesOf, shown } from '../api/bytes.js';
 import { asked, isCutOff, isRefusal, sentenceOf } from '../api/call.js';
 import { allLines } from '../api/streams.js';
-import { Button, Empty, Form, Help, Problem, SideTitle } from '../parts/basics.js';
+import { Button, Empty, Form, Help, Problem, Select, SideTitle } from '../parts/basics.js';
 import { moment, plural } from '../parts/format.js';
 import { setting, useAttempt } from '../parts/hooks.js';
 import { hrefOf, hrefOfKey } from '../state/route.js';
 import { mayWrite } from '../state/session.js';
 import { Difference, NoteFields } from './edit-form.js';
+import type { FolderSide } from './entry.js';
 import {
   type Action,
   actionOf,
   ANYTHING,
   type Done,
   isWanted,
-  type KeyEvent,
   type Range,
   rangesAround,
   readHistory,
@@ -29,12 +29,11 @@ const LOOKED_MAX = 2_000;
 /** Events of one revision that the list shows. */
 const EVENTS_SHOWN = 5;
 
-export function HistoryView({ range, back }: { readonly range: Range; readonly back: string }) {
-  const name = 'key' in range ? range.key : range.prefix;
+export function HistoryView({ at, back }: FolderSide) {
   return (
     <article class="history">
-      <SideTitle back={back}>History of {name === '' ? 'all keys' : shown(name)}</SideTitle>
-      <HistoryList range={range} />
+      <SideTitle back={back}>History of {at === '' ? 'all keys' : shown(at)}</SideTitle>
+      <HistoryList range={{ by: 'prefix', name: at }} />
     </article>
   );
 }
@@ -53,9 +52,9 @@ export function HistoryList({ range, version = 0 }: { readonly range: Range; rea
       let place = from;
       for (let looked = 0; looked < LOOKED_MAX; looked += PAGE) {
         const part = await readHistory(range, place, PAGE, signal);
-        all = [...all, ...part.done.filter((done) => isWanted(done, filter))];
-        const isOver = (part.done.at(-1)?.atMs ?? 0) < filter.fromMs;
-        place = isOver ? 0 : part.next;
+        all = [...all, ...part.filter((done) => isWanted(done, filter))];
+        const oldest = part[PAGE - 1];
+        place = oldest === undefined || oldest.atMs < filter.fromMs ? 0 : oldest.revision - 1;
         if (place === 0 || all.length >= enough) break;
       }
       found.value = all;
@@ -102,22 +101,28 @@ export function HistoryList({ range, version = 0 }: { readonly range: Range; rea
 function Revision({ done, range }: { readonly done: Done; readonly range: Range }) {
   const { revision, atMs, principal, reason, events } = done;
   const isRestoring = useSignal(false);
-  const name = 'key' in range ? range.key : range.prefix;
-  const isKey = 'key' in range;
+  const { by, name } = range;
+  const isKey = by === 'key';
   const keys = events.map(({ key }) => key);
   const ranges = isKey ? [range] : rangesAround(keys, name);
   return (
     <li>
       <header>
         <time dateTime={new Date(atMs).toISOString()}>{moment(atMs)}</time>
-        <b>{principal === '' ? 'somebody' : principal}</b>
+        <b>{principal || 'somebody'}</b>
         <span class="help">revision {revision}</span>
       </header>
       {reason !== '' && <q>{reason}</q>}
       {events.slice(0, EVENTS_SHOWN).map((event) => (
-        <Event key={event.key} event={event} isKey={isKey} />
+        <details key={event.key} open={isKey}>
+          <summary>
+            <span class={actionOf(event)}>{actionOf(event)}</span> {!isKey && shown(event.key)}
+          </summary>
+          {!isKey && <a href={hrefOfKey(event.key)}>Open this key</a>}
+          <Difference before={event.before} after={event.value} />
+        </details>
       ))}
-      {events.length > EVENTS_SHOWN && <Help>and {plural(events.length - EVENTS_SHOWN, 'other key')}</Help>}
+      <OtherKeys count={events.length - EVENTS_SHOWN} />
       <footer class="actions">
         {!isKey && (
           <a href={hrefOf('data', { at: name, was: String(revision - 1) })}>Look at it before this</a>
@@ -137,18 +142,8 @@ function Revision({ done, range }: { readonly done: Done; readonly range: Range 
   );
 }
 
-function Event({ event, isKey }: { readonly event: KeyEvent; readonly isKey: boolean }) {
-  const { key, value, before } = event;
-  const what = actionOf(event);
-  return (
-    <details open={isKey}>
-      <summary>
-        <span class={what}>{what}</span> {!isKey && shown(key)}
-      </summary>
-      {!isKey && <a href={hrefOfKey(key)}>Open this key</a>}
-      <Difference before={before} after={value} />
-    </details>
-  );
+function OtherKeys({ count }: { readonly count: number }) {
+  return count > 0 && <Help>and {plural(count, 'other key')}</Help>;
 }
 
 const ACTIONS: readonly Action[] = ['created', 'changed', 'deleted'];
@@ -186,18 +181,10 @@ function HistoryFilter({ wanted }: { readonly wanted: Signal<Wanted> }) {
         </label>
         <label>
           <span>What</span>
-          <select
-            onChange={({ currentTarget }) =>
-              want({ action: ACTIONS.find((action) => action === currentTarget.value) ?? null })
-            }
-          >
-            <option value="">anything</option>
-            {ACTIONS.map((action) => (
-              <option key={action} value={action}>
-                {action}
-              </option>
-            ))}
-          </select>
+          <Select
+            options={['anything', ...ACTIONS]}
+            onChoice={(place) => want({ action: ACTIONS[place - 1] ?? null })}
+          />
         </label>
         {time('From', 'fromMs')}
         {time('Until', 'untilMs')}
@@ -225,7 +212,7 @@ interface RestoreFormProps {
 /** Puts a key or a folder back as it was: shows first what that changes, then does it as one transaction. */
 function RestoreForm({ ranges, revision }: RestoreFormProps) {
   const chosen = useSignal(0);
-  const range = ranges[chosen.value] ?? { prefix: '' };
+  const { by, name } = ranges[chosen.value] as Range;
   const plan = useSignal<readonly object[] | null>(null);
 
   const done = useSignal('');
@@ -234,7 +221,7 @@ function RestoreForm({ ranges, revision }: RestoreFormProps) {
   /** True if the change is too much for one transaction. */
   const isLarge = useSignal(false);
   const body = {
-    ...('key' in range ? bytesField('key', range.key) : bytesField('prefix', range.prefix)),
+    ...bytesField(by, name),
     revision,
   };
   const { isBusy, problem, run } = useAttempt((error) => {
@@ -272,18 +259,7 @@ function RestoreForm({ ranges, revision }: RestoreFormProps) {
       {ranges.length >= 2 && (
         <label class="reason">
           <span>What? Later changes to it are undone, too.</span>
-          <select
-            value={String(chosen.value)}
-            onChange={({ currentTarget }) => {
-              chosen.value = Number(currentTarget.value);
-            }}
-          >
-            {ranges.map((each, i) => (
-              <option key={i} value={String(i)}>
-                {nameOf(each)}
-              </option>
-            ))}
-          </select>
+          <Select options={ranges.map(nameOf)} onChoice={(place) => (chosen.value = place)} />
         </label>
       )}
       <Problem text={problem.value} />
@@ -299,7 +275,7 @@ function RestoreForm({ ranges, revision }: RestoreFormProps) {
               </li>
             ))}
           </ul>
-          {changes.length > LISTED && <Help>and {plural(changes.length - LISTED, 'other key')}</Help>}
+          <OtherKeys count={changes.length - LISTED} />
           {isInParts && (
             <p>
               This is too much for one transaction, so it takes several: others may see a part of it
@@ -316,9 +292,9 @@ function RestoreForm({ ranges, revision }: RestoreFormProps) {
   );
 }
 
-function nameOf(range: Range): string {
-  if ('key' in range) return shown(range.key);
-  return range.prefix === '' ? 'all keys' : `everything in ${shown(range.prefix)}`;
+function nameOf({ by, name }: Range): string {
+  if (by === 'key') return shown(name);
+  return name === '' ? 'all keys' : `everything in ${shown(name)}`;
 }
 
 function totalsOf(lines: readonly object[]): string {

@@ -3,7 +3,11 @@ import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { isRefusal } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 
-export type Range = { readonly key: Bytes } | { readonly prefix: Bytes };
+/** One key, or all with a prefix. */
+export interface Range {
+  readonly by: 'key' | 'prefix';
+  readonly name: Bytes;
+}
 
 export interface KeyEvent {
   readonly key: Bytes;
@@ -57,12 +61,12 @@ export function isWanted(
  */
 export function rangesAround(keys: readonly Bytes[], prefix: Bytes): Range[] {
   const [first = prefix, ...others] = keys;
-  const ranges: Range[] = others.length === 0 ? [{ key: first }] : [];
+  const ranges: Range[] = others.length === 0 ? [{ by: 'key', name: first }] : [];
   let length = first.length;
   for (const key of others) while (!key.startsWith(first.slice(0, length))) length -= 1;
   for (let end = length; end > prefix.length; end -= 1)
-    if (first[end - 1] === '/') ranges.push({ prefix: first.slice(0, end) });
-  return [...ranges, { prefix }];
+    if (first[end - 1] === '/') ranges.push({ by: 'prefix', name: first.slice(0, end) });
+  return [...ranges, { by: 'prefix', name: prefix }];
 }
 
 interface Line {
@@ -73,20 +77,14 @@ interface Line {
   readonly events: readonly (object & { readonly type: string; readonly previous?: object })[];
 }
 
-export interface HistoryPart {
-  readonly done: readonly Done[];
-  /** The revision to go on with; 0: there is nothing older. */
-  readonly next: number;
-}
-
 /** @param from the newest revision to read; 0: the latest */
 export async function readHistory(
   range: Range,
   from: number,
   limit: number,
   signal: AbortSignal,
-): Promise<HistoryPart> {
-  const where = 'key' in range ? `key=${encoded(range.key)}` : `prefix=${encoded(range.prefix)}`;
+): Promise<readonly Done[]> {
+  const where = `${range.by}=${encoded(range.name)}`;
   const lines = await ask(from === 0 ? where : `${where}&to_revision=${from}`, limit, signal);
   const done: Done[] = [];
   for (const { revision, time, principal = '', reason = '', events } of lines) {
@@ -99,7 +97,7 @@ export async function readHistory(
     const later = done.at(-1)?.revision === revision ? (done.pop()?.events ?? []) : [];
     done.push({ revision, atMs: Date.parse(time), principal, reason, events: [...own, ...later] });
   }
-  return { done, next: done.length < limit ? 0 : (done.at(-1)?.revision ?? 1) - 1 };
+  return done;
 }
 
 async function ask(where: string, limit: number, signal: AbortSignal): Promise<Line[]> {

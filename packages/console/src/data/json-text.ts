@@ -12,16 +12,16 @@ const PARTS = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:]/g;
 
 /** Null: it is no JSON object or list. */
 export function laidOut(text: string): string | null {
-  return joined(readJson(text));
+  return (
+    readJson(text)
+      ?.map((token) => token.text)
+      .join('') ?? null
+  );
 }
 
 /** The JSON text without spaces between its parts. Null: it is no JSON object or list. */
 function oneLine(text: string): string | null {
   return readJson(text) === null ? null : (text.match(PARTS) ?? []).join('');
-}
-
-function joined(tokens: readonly Token[] | null): string | null {
-  return tokens === null ? null : tokens.map((token) => token.text).join('');
 }
 
 /** Null: it is no JSON object or list. */
@@ -33,25 +33,20 @@ export function readJson(text: string): readonly Token[] | null {
     return null;
   }
   const parts = text.match(PARTS) ?? [];
-  const tokens: Token[] = [];
   let depth = 0;
   const line = (): string => `\n${'  '.repeat(depth)}`;
-  parts.forEach((part, i) => {
-    const next = parts[i + 1] ?? '';
-    if (part === '{' || part === '[') {
-      depth += 1;
-      const isEmpty = next === '}' || next === ']';
-      tokens.push({ kind: 'mark', text: isEmpty ? part : `${part}${line()}` });
-    } else if (part === '}' || part === ']') {
+  return parts.map((part, i): Token => {
+    const [before = '', next = ''] = [parts[i - 1], parts[i + 1]];
+    if (part.startsWith('"')) return { kind: next === ':' ? 'name' : 'text', text: part };
+    if (/\w/.test(part)) return { kind: /^[tfn]/.test(part) ? 'word' : 'number', text: part };
+    let text = part === ':' ? ': ' : part;
+    if ('{['.includes(part)) depth += 1;
+    if ('}]'.includes(part)) {
       depth -= 1;
-      const isEmpty = parts[i - 1] === '{' || parts[i - 1] === '[';
-      tokens.push({ kind: 'mark', text: isEmpty ? part : `${line()}${part}` });
-    } else if (part === ',') tokens.push({ kind: 'mark', text: `,${line()}` });
-    else if (part === ':') tokens.push({ kind: 'mark', text: ': ' });
-    else if (part.startsWith('"')) tokens.push({ kind: next === ':' ? 'name' : 'text', text: part });
-    else tokens.push({ kind: /^[tfn]/.test(part) ? 'word' : 'number', text: part });
+      if (!'{['.includes(before)) text = line() + part;
+    } else if (part !== ':' && !'}]'.includes(next)) text += line();
+    return { kind: 'mark', text };
   });
-  return tokens;
 }
 
 // JSON is edited as it is shown, laid out, and saved in one line if it was stored in one line. Browsers edit lines that

@@ -34,11 +34,14 @@ export function KeyView({
   useEffect(
     () =>
       onChanges((change) => {
-        if ((change === null || change.key === name) && then === 0) version.value += 1;
+        if ((change === null || change.key === name) && then === 0) readAgain();
       }),
     [],
   );
   const found = entry.value;
+  const readAgain = (): void => {
+    version.value += 1;
+  };
   return (
     <article class="key">
       <SideTitle back={back}>
@@ -50,7 +53,11 @@ export function KeyView({
           {then === 0 ? 'There is no such key now. Its history may have it.' : 'There was no such key then.'}
         </Help>
       ) : (
-        <Facts entry={found} />
+        <Help>
+          {size(found.value.length)} · revision {count(found.modRevision)} · written{' '}
+          {plural(found.version, 'time')}
+          {found.lease && ` · ends with lease ${found.lease}`}
+        </Help>
       )}
       {isEditing.value && found !== undefined ? (
         <EditForm
@@ -58,11 +65,9 @@ export function KeyView({
           entry={found}
           onDone={() => {
             isEditing.value = false;
-            version.value += 1;
+            readAgain();
           }}
-          onBehind={() => {
-            version.value += 1;
-          }}
+          onBehind={readAgain}
         />
       ) : (
         <>
@@ -76,17 +81,8 @@ export function KeyView({
         </>
       )}
       <h3>History</h3>
-      <HistoryList range={{ key: name }} version={version.value} />
+      <HistoryList range={{ by: 'key', name }} version={version.value} />
     </article>
-  );
-}
-
-function Facts({ entry }: { readonly entry: Entry }) {
-  return (
-    <Help>
-      {size(entry.value.length)} · revision {count(entry.revision)} · written {plural(entry.version, 'time')}
-      {entry.lease === '' ? '' : ` · ends with lease ${entry.lease}`}
-    </Help>
   );
 }
 

@@ -8,6 +8,7 @@ import { Button, Field, Form, Help, Problem, SideTitle } from '../parts/basics.j
 import { count, plural } from '../parts/format.js';
 import { useAttempt } from '../parts/hooks.js';
 import { go, hrefOfKey } from '../state/route.js';
+import type { FolderSide } from './entry.js';
 
 interface Hit {
   readonly key: Bytes;
@@ -17,15 +18,7 @@ interface Hit {
 /** After this many hits the reader is asked whether to go on. */
 const HITS = 100;
 
-export function SearchView({
-  at,
-  text,
-  back,
-}: {
-  readonly at: Bytes;
-  readonly text: Bytes;
-  readonly back: string;
-}) {
+export function SearchView({ at, text, back }: FolderSide & { readonly text: Bytes }) {
   const typed = useSignal(textOf(text) ?? '');
   const hits = useSignal<readonly Hit[]>([]);
   /** The key where the next request goes on; null: everything was looked at. */

@@ -9,7 +9,15 @@ import { setting, useUntilAborted } from '../parts/hooks.js';
 import { theme } from '../parts/theme.js';
 import { whileSeen } from '../parts/visible.js';
 import { members, sleep } from '../state/cluster.js';
-import { curvesOf, fullAt, type PastProblem, pastProblems, type ReplicaHour, told } from './hour.js';
+import {
+  type Curve,
+  curvesOf,
+  fullAt,
+  type PastProblem,
+  pastProblems,
+  type ReplicaHour,
+  told,
+} from './hour.js';
 
 const REFRESH_MS = 15_000;
 const SHOWN = 8;
@@ -54,20 +62,14 @@ export function LastHour() {
           <Chart
             title="Requests a second"
             at={curves.at}
-            lines={[
-              { name: 'puts', values: curves.changes },
-              { name: 'gets', values: curves.reads },
-            ]}
+            curves={{ puts: curves.changes, gets: curves.reads }}
             problems={faults}
             show={(value) => count(value < 10 ? Math.round(value * 10) / 10 : Math.round(value))}
           />
           <Chart
             title="Time to the answer"
             at={curves.at}
-            lines={[
-              { name: 'half within', values: curves.p50 },
-              { name: '99 % within', values: curves.p99 },
-            ]}
+            curves={{ 'half within': curves.p50, '99 % within': curves.p99 }}
             problems={faults}
             show={(ms) => (ms === 0 ? '0' : shortTime(ms))}
           />
@@ -126,15 +128,11 @@ function Past({ all }: { readonly all: readonly PastProblem[] }) {
   );
 }
 
-export interface ChartLine {
-  readonly name: string;
-  readonly values: readonly (number | null)[];
-}
-
 interface ChartProps {
   readonly title: string;
   readonly at: readonly number[];
-  readonly lines: readonly ChartLine[];
+  /** The curves by their names. */
+  readonly curves: Readonly<Record<string, Curve>>;
   readonly problems: readonly PastProblem[];
   readonly show: (value: number) => string;
 }
@@ -143,7 +141,8 @@ const HEIGHT = 150;
 const INSTANT = ['no-leader', 'new-leader'];
 
 /** A chart of the last hour, with elections as lines and faults as shades. */
-function Chart({ title, at, lines, problems, show }: ChartProps) {
+function Chart({ title, at, curves, problems, show }: ChartProps) {
+  const lines = Object.entries(curves);
   const place = useRef<HTMLDivElement>(null);
   const legend = useRef<HTMLParagraphElement>(null);
   const width = useSignal(0);
@@ -200,7 +199,7 @@ function Chart({ title, at, lines, problems, show }: ChartProps) {
           ],
         },
       },
-      [at.map((ms) => ms / 1_000), ...lines.map(({ values }) => [...values])],
+      [at.map((ms) => ms / 1_000), ...lines.map(([, values]) => [...values])],
       place.current,
     );
     return () => chart.destroy();
@@ -211,7 +210,7 @@ function Chart({ title, at, lines, problems, show }: ChartProps) {
       <figcaption>
         <h3>{title}</h3>
         <p class="chart-legend" ref={legend}>
-          {lines.map(({ name, values }, i) => (
+          {lines.map(([name, values], i) => (
             <span key={name}>
               <i class={`line-${i}`} /> {name} <b>{valueText(values[index], show)}</b>
             </span>
@@ -227,7 +226,7 @@ function Chart({ title, at, lines, problems, show }: ChartProps) {
 }
 
 function valueText(value: number | null | undefined, show: (value: number) => string): string {
-  return value === null || value === undefined ? '–' : show(value);
+  return typeof value === 'number' ? show(value) : '–';
 }
 
 function drawProblems(chart: UPlot, problems: readonly PastProblem[], color: string): void {

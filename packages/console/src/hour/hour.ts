@@ -17,12 +17,14 @@ export interface ReplicaHour {
 }
 
 /** A value for each moment; null: nothing is known, or nobody asked for anything. */
+export type Curve = readonly (number | null)[];
+
 export interface Curves {
   readonly at: readonly number[];
-  readonly changes: readonly (number | null)[];
-  readonly reads: readonly (number | null)[];
-  readonly p50: readonly (number | null)[];
-  readonly p99: readonly (number | null)[];
+  readonly changes: Curve;
+  readonly reads: Curve;
+  readonly p50: Curve;
+  readonly p99: Curve;
 }
 
 const HOUR_MS = 3_600_000;
@@ -41,7 +43,7 @@ export function curvesOf(replicas: readonly ReplicaHour[]): Curves {
   const length = Math.min(HOUR_MS, Math.max(SHOWN_MIN_MS, newest - oldest + spanMs)) / spanMs;
   const at = Array.from({ length }, (_, i) => newest - (length - 1 - i) * spanMs);
   const rows = at.map((time) => byTime.get(time) ?? []);
-  const rate = (field: 'changes' | 'reads'): (number | null)[] =>
+  const rate = (field: 'changes' | 'reads'): Curve =>
     rows.map((all) => (all.length === 0 ? null : (sum(all.map((row) => row[field])) * 1_000) / spanMs));
   const times = rows.map((all) => [...boundsMs, 0].map((_, i) => sum(all.map((row) => row.times[i] ?? 0))));
   return {

@@ -105,6 +105,23 @@ export function Field({ text, ...props }: { readonly text: Signal<string> } & Co
   );
 }
 
+interface SelectProps {
+  readonly options: readonly string[];
+  /** Gets the place of the option that was chosen. */
+  readonly onChoice: (place: number) => void;
+  readonly label?: string;
+}
+
+export function Select({ options, onChoice, label }: SelectProps) {
+  return (
+    <select aria-label={label} onChange={(event) => onChoice(event.currentTarget.selectedIndex)}>
+      {options.map((option) => (
+        <option key={option}>{option}</option>
+      ))}
+    </select>
+  );
+}
+
 /** A form that the page handles itself. */
 export function Form({ onSend, ...props }: { readonly onSend: () => unknown } & ComponentProps<'form'>) {
   const submit = (event: Event): void => {

@@ -12,11 +12,11 @@ export function bytes(count: number): string {
   return `${value < 10 && unit > 0 ? value.toFixed(1) : Math.round(value)} ${UNITS[unit]}`;
 }
 
-/** A short time, as between two steps: `0.42 ms`, `12 ms`, `1.3 s`. */
+/** A short time, as between two steps: `0.42 ms`, `12 ms`, `1.3 s`. Clocks differ, so it may be below 0, which counts as 0. */
 export function shortTime(ms: number): string {
   if (ms >= 1000) return duration(ms);
   if (ms >= 10) return `${Math.round(ms)} ms`;
-  return `${ms < 1 ? ms.toFixed(2) : ms.toFixed(1)} ms`;
+  return `${Math.max(0, ms).toFixed(ms < 1 ? 2 : 1)} ms`;
 }
 
 /** A time that people live through: `8 s`, `4 min`, `3 h`, `12 days`. */

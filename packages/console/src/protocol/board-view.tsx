@@ -14,6 +14,7 @@ import {
   type Row,
   type SlotColumn,
 } from './board.js';
+import { directionOf } from './player.js';
 import { STAGE_HELP, STAGE_WORDS, STAGES, valueWord } from './step.js';
 
 export interface BoardViewProps {
@@ -58,14 +59,30 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
                 <Term help="A numbered place in the log. All replicas agree on what is in it.">slot</Term>
               </th>
               {columns.map((column) => (
-                <Head key={nameOf(column)} column={column} isShown={column === shown} picked={picked} />
+                <th
+                  key={nameOf(column)}
+                  scope="col"
+                  class={`${column.type} ${column === shown ? 'shown' : ''}`}
+                >
+                  <Button
+                    aria-pressed={column === shown}
+                    tabIndex={column === shown ? 0 : -1}
+                    onClick={setting(picked, nameOf(column))}
+                  >
+                    <b>{column.type === 'slot' ? column.slot : 'election'}</b>
+                    <small>{aboutOf(column)}</small>
+                  </Button>
+                </th>
               ))}
             </tr>
           </thead>
           <tbody>
             {rows.map((row) => (
               <tr key={row.id} class={row.id === active ? 'active' : ''}>
-                <RowHead row={row} />
+                <th scope="row">
+                  {row.id}
+                  <small>{stateOf(row)}</small>
+                </th>
                 {columns.map((column) =>
                   column.type === 'slot' ? (
                     <SlotCell key={nameOf(column)} board={board} column={column} id={row.id} />
@@ -92,60 +109,34 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
         </label>
       )}
       {shown?.type === 'slot' && <SlotTimes board={board} column={shown} rows={rows} />}
-      {shown?.type === 'election' && (
-        <ElectionStory column={shown} voters={voters === 0 ? rows.length : voters} />
-      )}
+      {shown?.type === 'election' && <ElectionStory column={shown} voters={voters || rows.length} />}
     </>
   );
 }
 
 /** One column takes the focus. The arrow keys lead to the others. */
 function moveByKey(event: KeyboardEvent): void {
-  const { key, target } = event;
+  const { target } = event;
+  const by = directionOf(event);
   const here = target instanceof Element ? target.closest('th') : null;
-  const there = key === 'ArrowLeft' ? here?.previousElementSibling : here?.nextElementSibling;
+  const there = by === -1 ? here?.previousElementSibling : here?.nextElementSibling;
   const button = there?.querySelector('button');
-  if (!button || (key !== 'ArrowLeft' && key !== 'ArrowRight')) return;
+  if (!button || by === undefined) return;
   event.preventDefault();
   button.focus();
   button.click();
 }
 
-function Head({
-  column,
-  isShown,
-  picked,
-}: {
-  readonly column: Column;
-  readonly isShown: boolean;
-  readonly picked: Signal<string>;
-}) {
-  const isSlot = column.type === 'slot';
-  return (
-    <th scope="col" class={`${column.type} ${isShown ? 'shown' : ''}`}>
-      <Button aria-pressed={isShown} tabIndex={isShown ? 0 : -1} onClick={setting(picked, nameOf(column))}>
-        <b>{isSlot ? column.slot : 'election'}</b>
-        <small>
-          {!isSlot
-            ? `ballot ${column.ballot}`
-            : column.value === 'noop'
-              ? 'no change'
-              : (column.about[0] ?? valueWord(column.value, column.commands))}
-        </small>
-      </Button>
-    </th>
-  );
+function aboutOf(column: Column): string {
+  if (column.type === 'election') return nameOf(column);
+  return column.value === 'noop'
+    ? 'no change'
+    : (column.about[0] ?? valueWord(column.value, column.commands));
 }
 
-function RowHead({ row }: { readonly row: Row }) {
-  const role = row.stopped ? 'silent' : row.leader === row.id ? 'leads' : '';
-  const down = [...row.down].join(', ');
-  return (
-    <th scope="row">
-      {row.id}
-      <small>{down === '' ? role : `no ${down}`}</small>
-    </th>
-  );
+function stateOf({ id, leader, stopped, down }: Row): string {
+  if (down.size > 0) return `no ${[...down].join(', ')}`;
+  return stopped ? 'silent' : leader === id ? 'leads' : '';
 }
 
 interface SlotCellProps {
@@ -164,10 +155,10 @@ function SlotCell({ board, column, id }: SlotCellProps) {
     );
   const stage = furthest(cell);
   if (stage === null || cell === undefined) return <td class="slot none" />;
-  const since = Math.max(0, (cell[stage] ?? 0) - column.at);
+  const since = (cell[stage] ?? 0) - column.at;
   const onDisk =
     cell.durable !== undefined
-      ? `on disk after ${shortTime(Math.max(0, cell.durable - column.at))}`
+      ? `on disk after ${shortTime(cell.durable - column.at)}`
       : cell.accepted === undefined
         ? 'its disk has not finished earlier writes'
         : 'its disk has not finished this write';
@@ -202,7 +193,7 @@ function ElectionCell({ column, id }: { readonly column: ElectionColumn; readonl
       {promised !== undefined && (
         <>
           <b>promised</b>
-          <small>{shortTime(Math.max(0, promised - column.at))}</small>
+          <small>{shortTime(promised - column.at)}</small>
         </>
       )}
     </td>
@@ -299,7 +290,7 @@ function SlotTimes({ board, column, rows }: SlotTimesProps) {
                 {STAGES.map((stage) => (
                   <span key={stage} role="cell" class={stage}>
                     {STAGE_WORDS[stage]}{' '}
-                    {cell[stage] === undefined ? missing : shortTime(Math.max(0, (cell[stage] ?? 0) - at))}
+                    {cell[stage] === undefined ? missing : shortTime((cell[stage] ?? 0) - at)}
                   </span>
                 ))}
               </span>

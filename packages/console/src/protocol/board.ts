@@ -9,50 +9,58 @@ import { commandWord, SIGNS_OF_LIFE, type Stage, STAGES, type Step } from './ste
 /** The time at which a replica reached each stage of a slot, in ms. */
 export type Cell = Partial<Record<Stage, number>>;
 
-export interface SlotColumn {
-  readonly type: 'slot';
-  readonly slot: number;
-  ballot: string;
+export class SlotColumn {
+  readonly type = 'slot';
+  ballot = '';
   /** The replica that proposed the value; 0: not seen. */
-  leader: number;
-  /** When it was proposed, or first seen. */
-  at: number;
-  /** The time by which columns are sorted. It never changes, so that no column moves. */
-  readonly place: number;
-  value: string;
-  commands: number;
+  leader = 0;
+  value = '';
+  commands = 0;
   /** What its first commands are about, such as `put greeting`. */
-  about: string[];
-  revision: number | null;
-  readonly cells: Map<number, Cell>;
+  about: string[] = [];
+  revision: number | null = null;
+  readonly cells = new Map<number, Cell>();
+
+  /**
+   * @param at when it was proposed, or first seen
+   * @param place the time by which columns are sorted. It never changes, so that no column moves
+   */
+  constructor(
+    readonly slot: number,
+    public at: number,
+    readonly place = at,
+  ) {}
 }
 
-export interface ElectionColumn {
-  readonly type: 'election';
-  readonly ballot: string;
-  readonly candidate: number;
-  at: number;
-  readonly place: number;
-  why: string;
+export class ElectionColumn {
+  readonly type = 'election';
+  why = '';
   /** `probing`: the others are only asked whether they would agree. */
-  phase: 'probing' | 'preparing' | 'won' | 'lost';
-  wonAt: number | null;
+  phase: 'probing' | 'preparing' | 'won' | 'lost' = 'probing';
+  wonAt: number | null = null;
   /** When each promise was on disk. */
-  readonly promises: Map<number, number>;
+  readonly promises = new Map<number, number>();
+
+  constructor(
+    readonly ballot: string,
+    readonly candidate: number,
+    public at: number,
+    readonly place = at,
+  ) {}
 }
 
 export type Column = SlotColumn | ElectionColumn;
 
-export interface Row {
-  readonly id: number;
+export class Row {
   /** 0: none is known. */
-  leader: number;
-  /** The highest ballot that it has promised. */
-  promised: string;
-  readonly down: Set<string>;
-  stopped: boolean;
+  leader = 0;
+
+  readonly down = new Set<string>();
+  stopped = false;
   /** The highest slot that the replica has applied. It applies them in order. */
-  appliedThrough: number;
+  appliedThrough = 0;
+
+  constructor(readonly id: number) {}
 }
 
 /** Does the slot only say that clients are still there? Such slots would hide the others. */
@@ -86,8 +94,7 @@ export class Board {
   }
 
   row(id: number): Row {
-    const none = { leader: 0, promised: '', stopped: false, appliedThrough: 0 };
-    const found = this.rows.get(id) ?? { id, ...none, down: new Set() };
+    const found = this.rows.get(id) ?? new Row(id);
     this.rows.set(id, found);
     return found;
   }
@@ -99,7 +106,7 @@ export class Board {
     if (slot !== undefined && type !== 'message') this.#onSlot(this.#slotColumn(slot, step.at), step);
     if (step.ballot !== undefined && ['probing', 'preparing', 'leading', 'promised'].includes(type))
       this.#onElection(step.ballot, step);
-    if (this.#slots.size + this.#elections.size > this.#kept) this.#forget();
+    this.#forget();
   }
 
   /** Adds what happened before the page was open. Steps that the page has seen count more. */
@@ -112,7 +119,7 @@ export class Board {
   /** Adds a step of an election from before the page was open. */
   rememberElection(step: Step): void {
     if (step.ballot !== undefined) this.#onElection(step.ballot, step);
-    if (this.#slots.size + this.#elections.size > this.#kept) this.#forget();
+    this.#forget();
   }
 
   slot(slot: number): SlotColumn | undefined {
@@ -137,11 +144,11 @@ export class Board {
     row.appliedThrough = Math.max(row.appliedThrough, slot);
   }
 
-  #onReplica(row: Row, { type, leader = 0, ballot = '', role = '' }: Step): void {
+  #onReplica(row: Row, { type, leader = 0, role = '' }: Step): void {
     row.stopped = type === 'stopped';
     if (type === 'following') row.leader = leader;
     if (type === 'leading') row.leader = row.id;
-    if (type === 'promised') row.promised = ballot;
+
     if (type === 'role-killed') row.down.add(role);
     if (type === 'role-restored') row.down.delete(role);
     if (type === 'started') row.down.clear();
@@ -172,18 +179,8 @@ export class Board {
   }
 
   #onElection(ballot: string, { type, replica = 0, at, why = '' }: Step): void {
-    const known = this.#elections.get(ballot);
-    const column: ElectionColumn = known ?? {
-      type: 'election',
-      ballot,
-      candidate: Number(ballot.split('.')[1] ?? replica),
-      at,
-      place: at,
-      why,
-      phase: 'probing',
-      wonAt: null,
-      promises: new Map(),
-    };
+    const column =
+      this.#elections.get(ballot) ?? new ElectionColumn(ballot, Number(ballot.split('.')[1] ?? replica), at);
     this.#elections.set(ballot, column);
     column.at = Math.min(column.at, at);
     if (why !== '') column.why = why;
@@ -198,21 +195,7 @@ export class Board {
   }
 
   #slotColumn(slot: number, at: number): SlotColumn {
-    const known = this.#slots.get(slot);
-    if (known !== undefined) return known;
-    const column: SlotColumn = {
-      type: 'slot',
-      slot,
-      ballot: '',
-      leader: 0,
-      at,
-      place: at,
-      value: '',
-      commands: 0,
-      about: [],
-      revision: null,
-      cells: new Map(),
-    };
+    const column = this.#slots.get(slot) ?? new SlotColumn(slot, at);
     this.#slots.set(slot, column);
     return column;
   }
@@ -223,7 +206,9 @@ export class Board {
     if (this.#requests.size > REQUESTS_KEPT && oldest !== undefined) this.#requests.delete(oldest);
   }
 
+  /** Drops a column if there are too many. */
   #forget(): void {
+    if (this.#slots.size + this.#elections.size <= this.#kept) return;
     const all = this.columns;
     const signs = all.filter(isSignOfLife);
     const oldest = signs.length > SIGNS_KEPT ? signs[0] : all[0];
@@ -254,14 +239,11 @@ export function electionStory(
     others.length === 0
       ? 'No other replica has promised to follow.'
       : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised to follow. With its own promise that is ${others.length + 1} of ${voters}.`;
-  return `${promised} ${outcome(wonAt, at, phase, voters)}`;
-}
-
-function outcome(wonAt: number | null, at: number, phase: string, voters: number): string {
-  if (wonAt !== null) return `It leads since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
+  if (wonAt !== null)
+    return `${promised} It leads since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
   return phase === 'lost'
-    ? 'It gave way: another one had the promises that it takes to lead.'
-    : `It has not won yet: that takes the promises of ${Math.floor(voters / 2) + 1} of ${voters}.`;
+    ? `${promised} It gave way: another one had the promises that it takes to lead.`
+    : `${promised} It has not won yet: that takes the promises of ${Math.floor(voters / 2) + 1} of ${voters}.`;
 }
 
 export interface SlotLine {

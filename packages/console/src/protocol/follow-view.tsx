@@ -6,7 +6,7 @@ import { shortTime } from '../parts/format.js';
 import { Arrows, LaneNames } from '../parts/lanes.js';
 import { onSteps } from '../state/live-steps.js';
 import { PlayerButtons, usePlayer } from './player.js';
-import { sentenceOf, type Step } from './step.js';
+import { stepSentence, type Step } from './step.js';
 import { begins, isOver, type Scene, storyOf } from './story.js';
 
 const SCENE_MS = 1_100;
@@ -67,7 +67,7 @@ export function FollowView({ ids, wanted, onClose }: FollowViewProps) {
 }
 
 function Story({ scenes, ids }: { readonly scenes: readonly Scene[]; readonly ids: readonly number[] }) {
-  const player = usePlayer(scenes.length, SCENE_MS, true);
+  const player = usePlayer(1, scenes.length, true, () => SCENE_MS);
   const list = useRef<HTMLOListElement>(null);
   const at = player.at.value;
   const before = useRef(scenes);
@@ -86,16 +86,16 @@ function Story({ scenes, ids }: { readonly scenes: readonly Scene[]; readonly id
   const began = scenes[0]?.step.at ?? 0;
   return (
     <>
-      <PlayerButtons player={player} length={scenes.length} />
+      <PlayerButtons player={player} />
       <div class="story">
         <LaneNames ids={lanes} height={24} baseline={16} />
         <ol ref={list} tabIndex={0} aria-label="Steps">
           {scenes.slice(0, at).map((scene, i) => (
             <li key={i} class={`${scene.step.type} ${i === at - 1 ? 'now' : ''}`}>
               <Arrows ids={lanes} from={scene.from} to={scene.to} />
-              <time>{shortTime(Math.max(0, scene.step.at - began))}</time>
+              <time>{shortTime(scene.step.at - began)}</time>
               <p>
-                {sentenceOf(scene.step)}
+                {stepSentence(scene.step)}
                 {scene.step.untold === true ? ' What led to it was not told: a report was lost.' : ''}
               </p>
             </li>

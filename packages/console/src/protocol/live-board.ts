@@ -2,7 +2,7 @@
 import { effect, signal } from '@preact/signals';
 import { allLines } from '../api/streams.js';
 import { connection, replicas } from '../state/cluster.js';
-import { onElections, onSteps } from '../state/live-steps.js';
+import { onSteps, pastElections } from '../state/live-steps.js';
 import { isAdmin } from '../state/session.js';
 import { applyLine, Board, type SlotLine } from './board.js';
 import type { Step } from './step.js';
@@ -34,8 +34,8 @@ effect(() => {
   if (!isHeld.value) add();
 });
 
-onElections((steps) => {
-  for (const step of steps) board.rememberElection(step);
+effect(() => {
+  for (const step of pastElections.value) board.rememberElection(step);
   draw();
 });
 

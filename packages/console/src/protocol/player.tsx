@@ -4,36 +4,73 @@ import { useEffect } from 'preact/hooks';
 import { Button } from '../parts/basics.js';
 
 export interface Player {
-  /** How many steps are shown. */
+  /** Where it is, from 0 to `last`. */
   readonly at: Signal<number>;
+  readonly last: number;
   readonly playing: Signal<boolean>;
+  /** Goes to a place, and stays there. */
   readonly go: (at: number) => void;
 }
 
-export function usePlayer(length: number, stepMs: number, begins: boolean): Player {
-  const at = useSignal(begins ? 1 : 0);
-  const playing = useSignal(begins);
-  const isWaiting = at.value < length;
+/** @param stayMs how long it stays at a place while it plays; null: until somebody moves it */
+export function usePlayer(
+  first: number,
+  last: number,
+  plays: boolean,
+  stayMs: (at: number) => number | null,
+): Player {
+  const at = useSignal(first);
+  const playing = useSignal(plays);
+  const ms = playing.value && at.value < last ? stayMs(at.value) : null;
   useEffect(() => {
-    if (!playing.value || !isWaiting) return undefined;
-    const timer = setTimeout(() => {
-      at.value += 1;
-    }, stepMs);
+    if (ms === null) return undefined;
+    const timer = setTimeout(() => (at.value += 1), ms);
     return () => clearTimeout(timer);
-  }, [playing.value, isWaiting, at.value, stepMs]);
+  }, [at.value, ms]);
   const go = (to: number): void => {
     playing.value = false;
-    at.value = Math.min(length, Math.max(0, to));
+    at.value = Math.min(last, Math.max(0, to));
   };
-  return { at, playing, go };
+  return { at, last, playing, go };
 }
 
-export function PlayerButtons({ player, length }: { readonly player: Player; readonly length: number }) {
-  const { at, playing, go } = player;
-  const isAtEnd = at.value >= length;
+interface StepButtonsProps {
+  readonly player: Player;
+  /** The titles of the buttons. */
+  readonly back: string;
+  readonly on: string;
+}
+
+export function StepButtons({ player: { at, last, playing, go }, back, on }: StepButtonsProps) {
+  const isAtEnd = at.value >= last;
+  const play = (): void => {
+    playing.value = isAtEnd || !playing.value;
+    if (isAtEnd) at.value = 0;
+  };
+  return (
+    <>
+      <Button title={`${back} (arrow left)`} disabled={at.value === 0} onClick={() => go(at.value - 1)}>
+        ◀ back
+      </Button>
+      <Button class="main" onClick={play}>
+        {isAtEnd ? 'Play again' : playing.value ? 'Pause' : 'Play'}
+      </Button>
+      <Button title={`${on} (arrow right)`} disabled={isAtEnd} onClick={() => go(at.value + 1)}>
+        next ▶
+      </Button>
+    </>
+  );
+}
+
+/** Where the arrow keys lead. Undefined for other keys. */
+export function directionOf({ key }: KeyboardEvent): number | undefined {
+  return { ArrowLeft: -1, ArrowRight: 1 }[key];
+}
+
+export function PlayerButtons({ player }: { readonly player: Player }) {
+  const { at, last, go } = player;
   const onKey = (event: KeyboardEvent): void => {
-    const moves: Readonly<Record<string, number>> = { ArrowLeft: -1, ArrowRight: 1 };
-    const move = moves[event.key];
+    const move = directionOf(event);
     if (move === undefined || event.target instanceof HTMLInputElement) return;
     event.preventDefault();
     go(at.value + move);
@@ -43,34 +80,20 @@ export function PlayerButtons({ player, length }: { readonly player: Player; rea
       <Button title="To the beginning" onClick={() => go(0)}>
         |◀
       </Button>
-      <Button title="A step back (arrow left)" disabled={at.value === 0} onClick={() => go(at.value - 1)}>
-        ◀ back
-      </Button>
-      <Button
-        class="main"
-        onClick={() => {
-          playing.value = isAtEnd || !playing.value;
-          if (isAtEnd) at.value = 0;
-        }}
-      >
-        {isAtEnd ? 'Play again' : playing.value ? 'Pause' : 'Play'}
-      </Button>
-      <Button title="A step on (arrow right)" disabled={at.value >= length} onClick={() => go(at.value + 1)}>
-        next ▶
-      </Button>
-      <Button title="To the end" onClick={() => go(length)}>
+      <StepButtons player={player} back="A step back" on="A step on" />
+      <Button title="To the end" onClick={() => go(last)}>
         ▶|
       </Button>
       <input
         type="range"
         aria-label="Place in the steps"
         min={0}
-        max={length}
+        max={last}
         value={at.value}
         onInput={({ currentTarget }) => go(Number(currentTarget.value))}
       />
       <span class="help">
-        {at.value} of {length}
+        {at.value} of {last}
       </span>
     </div>
   );

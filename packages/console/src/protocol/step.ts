@@ -13,7 +13,7 @@ export interface Step {
   readonly request?: string;
   readonly kind?: string;
   readonly key?: string | null;
-  readonly operation?: string | null;
+
   /** For a request where it came from: `client`, `self`, or a replica's number. For a message its sender. */
   readonly from?: number | string;
   readonly to?: number;
@@ -89,7 +89,7 @@ export const SIGNS_OF_LIFE: ReadonlySet<string> = new Set(
 
 /** What a command does, in a few words. */
 export function commandWord(kind: string, key?: string | null): string {
-  return key === undefined || key === null ? (KINDS[kind] ?? kind.replaceAll('-', ' ')) : `${kind} ${key}`;
+  return typeof key === 'string' ? `${kind} ${key}` : (KINDS[kind] ?? kind.replaceAll('-', ' '));
 }
 
 /** Messages in words. Those that are missing here are shown by their names (WIRE.md). */
@@ -112,7 +112,7 @@ const MESSAGES: Readonly<Record<string, string>> = {
 };
 
 /** What happened, in a sentence. */
-export function sentenceOf(step: Step): string {
+export function stepSentence(step: Step): string {
   const { type, replica, slot, ballot, to, from } = step;
   const who = `Replica ${replica}`;
   switch (type) {
@@ -177,5 +177,5 @@ function messageSentence({ from, to, message = '', slot, ballot, arrives }: Step
 
 function request({ kind = 'do something', key }: Step): string {
   const verb = kind.replaceAll('-', ' ');
-  return key === undefined || key === null ? verb : `${verb} “${key}”`;
+  return typeof key === 'string' ? `${verb} “${key}”` : verb;
 }

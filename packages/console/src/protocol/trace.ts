@@ -4,19 +4,12 @@ import type { Step } from './step.js';
 
 export interface Trace {
   readonly name: string;
-  readonly seed: string;
+  readonly seed: number | string;
   readonly scenario: string;
   readonly replicas: readonly number[];
   readonly steps: readonly Step[];
   /** Where the broken rule was noticed; null: all held. */
   readonly brokenAt: number | null;
-}
-
-interface Head {
-  readonly trace: 1;
-  readonly seed: number;
-  readonly scenario: string;
-  readonly replicas: readonly number[];
 }
 
 /** @throws Error that names the line */
@@ -31,14 +24,14 @@ export function readTrace(text: string, name: string): Trace {
     }
     throw new Error(`line ${i + 1} is no JSON object`);
   });
-  const head = parsed[0] as Partial<Head> | undefined;
+  const head = parsed[0] as Partial<Trace & { readonly trace: number }> | undefined;
   if (head?.trace !== 1 || !Array.isArray(head.replicas))
     throw new Error('the first line does not say that it is a trace of kvd-sim');
   const steps = parsed.slice(1) as Step[];
   const broken = steps.findIndex(({ type, rule }) => type === 'verdict' && rule);
   return {
     name,
-    seed: String(head.seed ?? ''),
+    seed: head.seed ?? '',
     scenario: head.scenario ?? '',
     replicas: head.replicas,
     steps,

@@ -49,7 +49,11 @@ export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
     group.value = chosen.includes(id) ? chosen.filter((other) => other !== id) : [...chosen, id];
   };
   const button = (title: string, sides: Sides) => (
-    <Button key={title} disabled={isBusy.value} onClick={() => run(() => cut(sides))}>
+    <Button
+      key={title}
+      disabled={isBusy.value || sides.some((side) => side.length === 0)}
+      onClick={() => run(() => cut(sides))}
+    >
       {title}
     </Button>
   );
@@ -58,7 +62,7 @@ export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
     <>
       <div role="group" aria-label="Cut a link for 30 s">
         <b>Cut a link</b>
-        {ids.flatMap((a) => ids.flatMap((b) => (a < b ? [button(`${a} – ${b}`, [[a], [b]])] : [])))}
+        {ids.flatMap((a) => ids.filter((b) => a < b).map((b) => button(`${a} – ${b}`, [[a], [b]])))}
       </div>
       <div role="group" aria-label="Cut a group off for 30 s">
         <b>Cut a group</b>
@@ -67,12 +71,7 @@ export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
             <input type="checkbox" checked={chosen.includes(id)} onChange={() => turn(id)} /> {id}
           </label>
         ))}
-        <Button
-          disabled={isBusy.value || chosen.length === 0 || others.length === 0}
-          onClick={() => run(() => cut([chosen, others]))}
-        >
-          Cut off from the others
-        </Button>
+        {button('Cut off from the others', [chosen, others])}
       </div>
       <Help>What is cut here mends after 30 s, also when this page is closed.</Help>
       <Problem text={problem.value} />

@@ -11,12 +11,22 @@ const STATES: Readonly<Record<string, string>> = {
   down: 'is down',
 };
 
-interface DisksProps {
+interface MomentProps {
   readonly now: Moment;
   readonly before: Moment | undefined;
 }
 
-export function DisksView({ now: { replicas, chosen }, before }: DisksProps) {
+export function MomentView({ now, before }: MomentProps) {
+  return (
+    <>
+      <Disks now={now} before={before} />
+      {now.messages.length > 0 && <Messages {...now} />}
+      {now.clients.length > 0 && <Clients {...now} />}
+    </>
+  );
+}
+
+function Disks({ now: { replicas, chosen }, before }: MomentProps) {
   return (
     <section aria-label="Disks">
       <h2>On the disks</h2>
@@ -78,17 +88,19 @@ function Disk({ replica: { id, state, cutFrom, promised, log }, slots, before }:
         const entry = log.find((each) => each.slot === slot);
         const old = before?.log.find((each) => each.slot === slot);
         const isNew = before !== undefined && (entry?.value !== old?.value || entry?.ballot !== old?.ballot);
-        return <Cell key={slot} entry={entry} isNew={isNew} />;
+        return (
+          <td key={slot} class={isNew ? 'new' : ''}>
+            {entry && <Logged {...entry} />}
+          </td>
+        );
       })}
     </tr>
   );
 }
 
-function Cell({ entry, isNew }: { readonly entry: LogEntry | undefined; readonly isNew: boolean }) {
-  if (entry === undefined) return <td class={isNew ? 'new' : ''} />;
-  const { value, ballot, isKnown } = entry;
+function Logged({ value, ballot, isKnown }: LogEntry) {
   return (
-    <td class={isNew ? 'new' : ''}>
+    <>
       <b>
         <Dot value={value} />
         {value}
@@ -97,7 +109,7 @@ function Cell({ entry, isNew }: { readonly entry: LogEntry | undefined; readonly
         {ballot === '' ? 'learned' : `at ${ballot}`}
         {isKnown && <span title="This replica knows that it is chosen"> ✓</span>}
       </small>
-    </td>
+    </>
   );
 }
 
@@ -131,8 +143,7 @@ const SAYS: Readonly<Record<string, (message: LessonMessage) => string>> = {
   chosen: () => '“This is what was chosen.”',
 };
 
-export function MessagesView({ now: { messages, replicas } }: { readonly now: Moment }) {
-  if (messages.length === 0) return null;
+function Messages({ messages, replicas }: Moment) {
   const ids = replicas.map(({ id }) => id);
   return (
     <section class="story said" aria-label="Messages">
@@ -168,8 +179,7 @@ const ANSWERS: Readonly<Record<string, string>> = {
   unknown: 'was told: “Nobody knows whether it is stored.”',
 };
 
-export function ClientsView({ now: { clients } }: { readonly now: Moment }) {
-  if (clients.length === 0) return null;
+function Clients({ clients }: Moment) {
   return (
     <section aria-label="Clients">
       <h2>Clients</h2>

@@ -9,7 +9,7 @@ import { serverEvents } from '../api/streams.js';
 import type { Leadership, Member, ReplicaEvent, Status } from '../api/types.js';
 import type { Step } from '../protocol/step.js';
 import { goOnWith, ownCluster, readStatus, remember, remembered } from './identity.js';
-import { hearElections, hearSteps } from './live-steps.js';
+import { hearSteps, pastElections } from './live-steps.js';
 import { local, lookForLocal, processOf } from './local.js';
 import { begin, hasProblem, isAdmin } from './session.js';
 
@@ -65,6 +65,12 @@ export const members = computed<readonly Member[]>(() => {
   return lists.sort((a, b) => b.length - a.length)[0] ?? [];
 });
 
+/** The members that vote, witnesses among them. */
+export const voters = computed(() => members.value.filter(({ role }) => role !== 'learner'));
+
+/** The members that this page does not ask. */
+export const otherMembers = computed(() => members.value.filter(({ id }) => id !== askedId.value));
+
 /** The leader that most recently began, as its followers or it itself say. Null: nobody leads. */
 export const leadership = computed<Leadership | null>(() => {
   const all = [...replicas.value.values()].filter(({ silent }) => !silent);
@@ -112,7 +118,7 @@ effect(() => {
 async function goWhereItIsLed(): Promise<void> {
   while (isOld.peek()) {
     await sleep(RETRY_MS);
-    const others = members.peek().filter(({ id, role }) => id !== askedId.peek() && role !== 'witness');
+    const others = otherMembers.peek().filter(({ role }) => role !== 'witness');
     if (document.hidden || !isOld.peek() || others.length === 0) continue;
     if (await goOnWith(others, ownCluster(), true)) return;
     await sleep(LED_MS);
@@ -120,13 +126,12 @@ async function goWhereItIsLed(): Promise<void> {
 }
 
 function healthOf({ id, address, silent, last }: Replica): ReplicaHealth {
-  const status = last.status === null || silent ? {} : { ...last.status };
   return {
     id,
     address,
     error: silent ? 'nothing is heard of it' : '',
-    status,
-    load: last.load ? { ...last.load } : null,
+    status: silent ? {} : { ...last.status },
+    load: last.load && { ...last.load },
     process: processOf(id),
   };
 }
@@ -203,14 +208,8 @@ function learn(status: Status): void {
   askedId.value = status.id;
   servedBy.value ||= asked.peek() === '' ? status.id : (remembered()?.servedBy ?? status.id);
   isCutOff.value = !status.ready;
-  for (const member of status.members ?? []) {
-    if (replicas.value.has(member.id) && member.connected) continue;
-    hear(
-      member.id === status.id
-        ? { id: status.id, silent: false, status, load: null }
-        : seenFrom(status, member),
-    );
-  }
+  for (const member of status.members ?? [])
+    if (!(replicas.value.has(member.id) && member.connected)) hear(seenFrom(status, member));
 }
 
 async function listen(signal: AbortSignal): Promise<void> {
@@ -221,16 +220,14 @@ async function listen(signal: AbortSignal): Promise<void> {
     await serverEvents(
       '/v1/live',
       AbortSignal.any([signal, silence.signal]),
-      ({ type, data }) => {
+      (type, data) => {
         clearTimeout(timer);
         timer = give();
         if (type === 'replica') hear(data as ReplicaEvent);
         if (type === 'steps') hearSteps(data as Step[]);
-        if (type === 'elections') hearElections(data as Step[]);
+        if (type === 'elections') pastElections.value = data as Step[];
       },
-      () => {
-        connection.value = 'open';
-      },
+      () => (connection.value = 'open'),
     );
   } finally {
     clearTimeout(timer);
@@ -247,8 +244,10 @@ async function poll(signal: AbortSignal): Promise<void> {
   }
 }
 
-/** What a replica knows about another one. */
-function seenFrom({ leader }: Status, { id, address, role, connected }: Member): ReplicaEvent {
+/** What a replica knows about a member. */
+function seenFrom(status: Status, { id, address, role, connected }: Member): ReplicaEvent {
+  const { leader } = status;
+  if (id === status.id) return { id, silent: false, status, load: null };
   const does = role === 'voter' ? (id === leader ? 'leader' : 'follower') : role;
   return { id, silent: !connected, status: { id, address, role: does, ready: true, leader }, load: null };
 }

@@ -3,6 +3,7 @@
  * they are held back for a moment.
  */
 import { StepOrder } from '@kvd/replica/order';
+import { signal } from '@preact/signals';
 import type { Step } from '../protocol/step.js';
 
 const LOOK_MS = 50;
@@ -17,16 +18,8 @@ export function onSteps(listener: (steps: readonly Step[]) => void): () => void 
   return () => listeners.delete(listener);
 }
 
-const electionListeners = new Set<(steps: readonly Step[]) => void>();
-
-/** Calls the listener with the steps of elections from before the page listened. They may come twice. */
-export function onElections(listener: (steps: readonly Step[]) => void): void {
-  electionListeners.add(listener);
-}
-
-export function hearElections(steps: readonly Step[]): void {
-  for (const listener of electionListeners) listener(steps);
-}
+/** The steps of elections from before the page listened, as they were last told. They may come twice. */
+export const pastElections = signal<readonly Step[]>([]);
 
 /** Adds steps that a replica has reported. */
 export function hearSteps(steps: readonly Step[]): void {

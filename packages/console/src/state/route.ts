@@ -32,7 +32,9 @@ export const route = computed<Route>(() => {
 });
 
 /** Undefined values are left out. */
-export function hrefOf(view: string, query: Readonly<Record<string, Bytes | undefined>> = {}): string {
+type Query = Readonly<Record<string, Bytes | undefined>>;
+
+export function hrefOf(view: string, query: Query = {}): string {
   const fields = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : [`${name}=${encoded(value)}`],
   );
@@ -44,7 +46,7 @@ export function hrefOfKey(key: Bytes): string {
   return hrefOf('data', { at: key.slice(0, key.lastIndexOf('/') + 1), key });
 }
 
-export function go(view: string, query: Readonly<Record<string, Bytes | undefined>> = {}): void {
+export function go(view: string, query: Query): void {
   location.hash = hrefOf(view, query);
 }
 
