@@ -222,7 +222,10 @@ test('revisions of transactions are judged like those of single operations', (t)
 
 test('more concurrent transactions than a call can have arguments', (t) => {
   const operations = Array.from({ length: 150_000 }, (_, i): Operation => {
-    const success = [{ op: 'put', key: 'k', value: String(i) }] as const;
+    // The first one connects two keys. For a single key, one step of the search would be enough.
+    const success = (i === 0 ? ['k', 'l'] : ['k']).map(
+      (key) => ({ op: 'put', key, value: String(i) }) as const,
+    );
     const common = { client: String(i), start: i, end: 1e9 + i, outcome: 'ok', revision: i + 1 } as const;
     return { ...common, op: 'txn', compares: [], success, failure: [], succeeded: true };
   });

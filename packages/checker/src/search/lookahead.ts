@@ -142,9 +142,9 @@ export class Lookahead {
     return Math.min(rank, next?.rank ?? rank);
   }
 
-  /** True when no order goes on from here. `entry` has just changed the value from `before` to `value`. */
-  isHopeless(entry: Entry, before: Value, value: Value, position: Position): boolean {
-    if (this.hasAppends) return !this.isOfUse(entry, value ?? '') || !this.canBeRead(value ?? '', position);
+  /** True when no order goes on from here. A step has just changed the value from `before` to `value`. */
+  isHopeless(before: Value, value: Value, position: Position): boolean {
+    if (this.hasAppends) return !this.canBeRead(value ?? '', position);
     return this.isShort(before, before === value, position) || this.isShort(value, true, position);
   }
 
@@ -208,11 +208,10 @@ export class Lookahead {
     };
   }
 
-  /** An open step is of use only if appending to what it left can lead to a value that some step demands. */
-  private isOfUse(entry: Entry, text: string): boolean {
-    const texts = this.demandedTexts;
-    if (isKnown(entry) || texts === undefined) return true;
-    return texts[countWhile(texts, (demanded) => demanded < text)]?.startsWith(text) ?? false;
+  /** With appends, true when appending to `value` cannot lead to a value that some step demands. */
+  isDeadEnd(value: Value): boolean {
+    const [texts, text] = [this.demandedTexts, value ?? ''];
+    return texts !== undefined && !texts[countWhile(texts, (demanded) => demanded < text)]?.startsWith(text);
   }
 
   /**

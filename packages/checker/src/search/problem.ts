@@ -112,14 +112,14 @@ export class Problem {
     return givers.map(({ kind }) => nextOf(kind, horizon)).filter((entry) => entry !== undefined);
   }
 
-  /** All ways of open steps that have begun by `horizon`. */
+  /** All ways of open steps that have begun by `horizon`. The oldest is last, and so tried first. */
   everyOpen(horizon: number): Choice[] {
     const choices = new Map<Way, Choice>();
     for (const { kind, use } of this.givers) {
       const entry = nextOf(kind, horizon);
       if (entry !== undefined) choices.set(use.way, { entry, way: use.way });
     }
-    return [...choices.values()];
+    return [...choices.values()].reverse();
   }
 
   /**

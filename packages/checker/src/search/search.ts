@@ -5,8 +5,8 @@
  * not yet taken. These rules keep the search small without losing an order:
  *
  * - A known step without effect is taken as soon as its demand is met. Taking it early hinders no other step.
- * - Of steps that demand and do the same, the one that ends first is taken first. In any order two of them
- *   can be swapped.
+ * - Of steps that demand and do the same, the one that ends first is taken first, so a known one before an open one.
+ *   In any order two of them can be swapped.
  * - If two configurations differ only in that one has used fewer open steps or met more reads, the other is
  *   dropped.
  * - Of a register more is known: see tighten.ts and lookahead.ts.
@@ -109,14 +109,17 @@ class Search {
         continue;
       }
       const { entry, way } = choice;
+      if (!isKnown(entry) && frame.underWay.some(({ kind }) => kind === entry.kind)) continue;
       const before = at(state.values, 0);
-      // An open step that changes nothing might as well be missing.
-      if (!state.run(way) || (!isKnown(entry) && state.mark === frame.mark)) continue;
+      if (!state.run(way)) continue;
+      const value = at(state.values, 0);
+      // An open step that changes nothing, or nothing that a step could notice, might as well be missing.
+      if (!isKnown(entry) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(value))) continue;
       if (!this.budget.spend() || this.seen.full || state.full) return { answer: 'stopped' };
       const next = this.take(entry, frame);
       if (next.underWay.length === 0) return { answer: 'yes' };
       notReached = Math.max(notReached, next.horizon);
-      if (problem.lookahead?.isHopeless(entry, before, at(state.values, 0), next)) continue;
+      if (problem.lookahead?.isHopeless(before, value, next)) continue;
       if (this.isNew(next)) path.push(this.offerKnown(next));
     }
     return { answer: 'no', notReached };
@@ -192,21 +195,19 @@ class Search {
       if (!entry.isRead && (step.revision ?? 0) <= lowest)
         this.offer(choices, entry, lookahead?.urgencyOf(entry, horizon) ?? rank);
     }
+    choices.sort((a, b) => (b.urgency ?? 0) - (a.urgency ?? 0));
     return frame;
   }
 
   /**
-   * Inserts a step that has one way, by the rank at which it is needed. That is a guess which decides only what is
+   * Offers a step that has one way, with the rank at which it is needed. That is a guess which decides only what is
    * tried first, so each variant adds other small numbers to it.
    */
   private offer(choices: Choice[], entry: Entry, rank: number): void {
     const { variant } = this;
     const urgency =
       rank + (Math.imul(Math.imul(entry.bit + 32 * rank, 0x9e3779b1) ^ variant, variant) >>> 29);
-    let place = choices.length;
-    for (; place > 0 && (choices[place - 1]?.urgency ?? 0) < urgency; place--)
-      choices[place] = at(choices, place - 1);
-    choices[place] = { entry, way: at(entry.step.ways, 0), urgency };
+    choices.push({ entry, way: at(entry.step.ways, 0), urgency });
   }
 
   private offerOpen(frame: Frame): void {
