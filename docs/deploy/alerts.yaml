@@ -3,11 +3,22 @@ groups:
   - name: kvd
     rules:
       - alert: KvdReplicaDown
-        expr: up{job="kvd"} == 0
+        # Quiet while all members answer: then this one was removed, and only Prometheus still lists it.
+        expr: |
+          up{job="kvd"} == 0 unless on () (
+            count(up{job="kvd"} == 1) >= max(sum without (role) (kvd_members))
+            and max(kvd_peers_connected) + 1 >= max(sum without (role) (kvd_members))
+          )
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer. The cluster survives one failure less."
+      - alert: KvdMetricsRefused
+        expr: kvd_ready == 1 unless kvd_revision
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} gives no metrics to Prometheus without a valid token, so most alerts cannot fire."
       - alert: KvdNoQuorum
         expr: max(kvd_ready) == 0 or max(up{job="kvd"}) == 0
         for: 10s
@@ -27,10 +38,10 @@ groups:
         annotations:
           summary: "Replica {{ $labels.replica }} runs, but does not vote. `kvctl status` says why, and what helps."
       - alert: KvdLeaderChanges
-        expr: max(increase(kvd_leader_changes_total[1h])) > 5
+        expr: sum(increase(kvd_elections_won_total[1h])) > 5
         labels: { severity: warning }
         annotations:
-          summary: "The leader changed {{ $value | humanize }} times in an hour: a machine stalls, or the timing is too tight."
+          summary: "A leader was lost {{ $value | humanize }} times in an hour: a machine stalls, or the timing is too tight."
       - alert: KvdBehind
         expr: max(kvd_chosen_through_slot) - on () group_right () kvd_applied_through_slot > 10000
         for: 5m
@@ -44,7 +55,10 @@ groups:
         annotations:
           summary: "A synced write of replica {{ $labels.replica }} takes {{ $value | humanizeDuration }} (p99)."
       - alert: KvdStorageFailed
-        expr: increase(kvd_storage_failures_total[10m]) > 0
+        # Ends when a disk that was full has room again.
+        expr: |
+          increase(kvd_storage_failures_total[10m]) > 0
+          unless ignoring (part) (kvd_disk_reserve_used == 0 and max_over_time(kvd_disk_reserve_used[10m]) == 1)
         labels: { severity: critical }
         annotations:
           summary: "The {{ $labels.part }} of replica {{ $labels.replica }} failed: its disk is full or broken."
@@ -52,7 +66,7 @@ groups:
         expr: kvd_damage_repaired > 0
         labels: { severity: warning }
         annotations:
-          summary: "Replica {{ $labels.replica }} found its {{ $labels.part }} damaged and mended it: its disk may fail soon."
+          summary: "Replica {{ $labels.replica }} found its {{ $labels.part }} damaged and mended it: its disk may fail soon. `kvctl status` says more."
       - alert: KvdDiskFillsUp
         expr: kvd_disk_free_bytes < 0.1 * kvd_disk_total_bytes
         for: 5m
@@ -84,7 +98,10 @@ groups:
         annotations:
           summary: "The archive on {{ $labels.instance }} does not follow the cluster. Its log says why."
       - alert: KvdArchiveGap
-        expr: increase(kvd_archive_gaps_total[1h]) > 0
+        # After a long stop the count begins anew, and has the gap in its first value.
+        expr: |
+          increase(kvd_archive_gaps_total[1h]) > 0
+          or max_over_time((kvd_archive_gaps_total > 0 unless last_over_time(kvd_archive_gaps_total[5m] offset 2m))[1h:1m])
         labels: { severity: warning }
         annotations:
           summary: "The archive on {{ $labels.instance }} has a gap: `kvctl archive status` shows what cannot be brought back."

@@ -296,6 +296,7 @@ test('the commands of docs/RECOVERY.md work as written', async (t) => {
   const [plan = '', apply = '', status = ''] = results;
   t.match(plan, /^1 [^]*MAY BE LOST[^]*Every acknowledged write up to revision 1 is kept/);
   t.match(apply, /^0 new cluster [0-9a-f]{32}: 1 keys, revision 1000000001/);
+  t.match(apply, 'give kvctl archive run a new folder');
   t.match(status, /^0 [^]*leader/);
   const again = await cluster.connect();
   t.equal((await again.get('a'))?.text(), '1');

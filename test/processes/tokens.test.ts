@@ -139,6 +139,10 @@ t.test('whoever has no token learns little', async (t) => {
     const metrics = await (await ask(id, '/metrics')).text();
     t.match(metrics, /^kvd_ready/m);
     t.notMatch(metrics, /kvd_revision/);
+    t.equal((await ask(id, '/metrics', 'kvd_wrong')).status, 401);
+    const headers = { authorization: 'Bearer kvd_wrong', 'X-Prometheus-Scrape-Timeout-Seconds': '10' };
+    const scraped = await fetch(`http://${cluster.address(id)}/metrics`, { headers });
+    t.equal(await scraped.text(), metrics, 'to Prometheus, a replica that refuses its token is not down');
     t.match(await (await ask(id, '/metrics', admin)).text(), /kvd_revision/);
     for (const token of ['', 'kvd_wrong'])
       await t.rejects(connect({ endpoints: cluster.address(id), token }), { code: 'KVD_UNAUTHENTICATED' });

@@ -1,4 +1,4 @@
-/** What is known of a cluster, and what follows from it. */
+/** What is known of a cluster, how to read it, and what follows from it. */
 
 /** An alarm needs somebody now, a warning soon, a note only explains. */
 export type Severity = 'alarm' | 'warning' | 'note';
@@ -12,6 +12,15 @@ export interface Finding {
   readonly command: string;
 }
 
+const finding =
+  (severity: Severity) =>
+  (replica: number, sentence: string, command = ''): Finding => ({ severity, replica, sentence, command });
+export const alarm = finding('alarm');
+export const warning = finding('warning');
+export const note = finding('note');
+
+type Fields = Readonly<Record<string, unknown>>;
+
 /** What is known of a replica. */
 export interface ReplicaHealth {
   readonly id: number;
@@ -19,9 +28,9 @@ export interface ReplicaHealth {
   /** Why it cannot be reached; empty: it can. */
   readonly error: string;
   /** Its answer to `GET /v1/status`; empty if there is none. */
-  readonly status: Readonly<Record<string, unknown>>;
+  readonly status: Fields;
   /** From `GET /v1/live`; absent: nobody asked. */
-  readonly load?: Readonly<Record<string, unknown>> | null;
+  readonly load?: Fields | null;
   /** What its process does, on a cluster for trying. Absent: that is not known. */
   readonly process?: 'running' | 'stopped' | 'paused' | 'cut-off' | undefined;
   /** What the leader says about it. */
@@ -31,4 +40,44 @@ export interface ReplicaHealth {
 export interface Health {
   readonly replicas: readonly ReplicaHealth[];
   readonly nowMs: number;
+}
+
+// These read fields of answers whose shape nobody has checked. What is missing counts as empty or 0.
+
+export function textIn(fields: Fields, name: string): string {
+  const value = fields[name];
+  return typeof value === 'string' ? value : '';
+}
+
+export function numberIn(fields: Fields, name: string): number {
+  const value = fields[name];
+  return typeof value === 'number' ? value : 0;
+}
+
+export function listIn(fields: Fields, name: string): readonly Fields[] {
+  const value = fields[name];
+  return Array.isArray(value) ? value.filter(isFields) : [];
+}
+
+export function fieldsIn(fields: Fields, name: string): Fields {
+  const value = fields[name];
+  return isFields(value) ? value : {};
+}
+
+function isFields(value: unknown): value is Fields {
+  return typeof value === 'object' && value !== null;
+}
+
+export function roleOf({ status }: ReplicaHealth): string {
+  return textIn(status, 'role');
+}
+
+/** True for a replica that has given up its reserve, because its disk is full. */
+export function isDiskFull({ status }: ReplicaHealth): boolean {
+  return 'roomLeftBytes' in status;
+}
+
+/** True for a replica that runs, but shows a certificate that has ended. */
+export function hasBadCertificate({ error }: ReplicaHealth): boolean {
+  return /its certificate (has expired|was revoked)/.test(error);
 }

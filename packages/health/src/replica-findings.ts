@@ -1,6 +1,19 @@
 /** What is wrong with one replica. */
-import type { Finding, Health, ReplicaHealth, Severity } from './health.js';
-import { read } from './status-fields.js';
+import {
+  alarm,
+  fieldsIn,
+  type Finding,
+  hasBadCertificate,
+  type Health,
+  isDiskFull,
+  listIn,
+  note,
+  numberIn,
+  type ReplicaHealth,
+  roleOf,
+  textIn,
+  warning,
+} from './health.js';
 
 /** A few slots are always under way. With more the replica is catching up. */
 const BEHIND_SLOTS = 100;
@@ -13,20 +26,25 @@ const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
 const EXPIRY_ALARM_DAYS = 3;
 const NAMES = { certExpires: 'certificate', caExpires: 'CA' };
+export const RENEW = 'kvctl cert renew --dir tls';
 
-export function judgeReplica(replica: ReplicaHealth, health: Health): Finding[] {
-  if (replica.error !== '') return [unreachable(replica, health)];
-  return [
-    ...judgeWork(replica, health),
-    ...judgeDisk(replica),
-    ...judgeClock(replica),
-    ...judgeTls(replica, health.nowMs),
-  ];
+/** The cluster around a replica. */
+export interface Surroundings extends Health {
+  /** True for a cluster of `kvctl cluster` or `npm start`. */
+  readonly isLocal: boolean;
+  readonly voters: number[];
+  /** The voters that cannot vote, how many can, and how many have to. */
+  readonly missing: number[];
+  readonly up: number;
+  readonly majority: number;
 }
 
-/** True for a cluster of `kvctl cluster` or `npm start`. */
-export function isLocal(replicas: readonly ReplicaHealth[]): boolean {
-  return replicas.some(({ status }) => status['local'] === true);
+export function* judgeReplica(replica: ReplicaHealth, cluster: Surroundings): Iterable<Finding> {
+  if (replica.error !== '') return yield unreachable(replica, cluster);
+  yield* judgeWork(replica, cluster);
+  yield* judgeDisk(replica, cluster);
+  yield* judgeClock(replica);
+  yield* judgeTls(replica, cluster);
 }
 
 /** Why a replica for trying is silent, and what helps. */
@@ -37,130 +55,118 @@ const TRIED: Readonly<Record<string, readonly [why: string, command: string]>> =
   'cut-off': ['is cut off from the others. Reconnect it', 'cluster reconnect ID'],
 };
 
-function unreachable(replica: ReplicaHealth, { replicas }: Health): Finding {
-  const { id, address, error, process = '', note = '' } = replica;
+function unreachable(replica: ReplicaHealth, { isLocal, voters, up, majority }: Surroundings): Finding {
+  const { id, address, error, process = '', note: told = '' } = replica;
   const name = id === 0 ? address : `Replica ${id}`;
   // It answers, and says why it cannot tell its status yet.
   const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
-  if (starting !== undefined)
-    return { severity: 'warning', replica: id, sentence: `${name}: ${starting}.`, command: '' };
-  const tried = TRIED[process];
-  if (tried !== undefined) {
-    const [why, command] = tried;
-    return {
-      severity: 'warning',
-      replica: id,
-      sentence: `Replica ${id} ${why}.`,
-      command: `kvctl ${command.replace('ID', String(id))}`,
-    };
-  }
-  const more = note === '' || note === 'cannot be reached' ? '' : ` The leader says: ${note}.`;
-  if (isLocal(replicas))
-    return {
-      severity: 'warning',
-      replica: id,
-      sentence: `${name} does not answer (${error}). Start it again.${more}`,
-      command: `kvctl cluster restart ${id}`,
-    };
-  return {
-    severity: 'warning',
-    replica: id,
-    sentence: `${name} does not answer at ${address} (${error}). Start it again on its machine. If the machine is gone for good, replace it by a new one.${more}`,
-    command: `kvctl member replace ${id} NEW`,
-  };
+  if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
+  if (hasBadCertificate(replica))
+    return alarm(id, `${name} runs at ${address}, but ${error}. Give it a new one.`, RENEW);
+  const [why, command] = TRIED[process] ?? [];
+  if (command !== undefined)
+    return warning(id, `Replica ${id} ${why}.`, `kvctl ${command.replace('ID', String(id))}`);
+  const more = told === '' || told === 'cannot be reached' ? '' : ` The leader says: ${told}.`;
+  if (isLocal)
+    return warning(
+      id,
+      `${name} does not answer (${error}). Start it again.${more}`,
+      `kvctl cluster restart ${id}`,
+    );
+  const sentence = `${name} does not answer at ${address} (${error}). Start it again on its machine.`;
+  // Only a majority can change the members.
+  if (voters.length > 0 && up < majority) return warning(id, sentence + more);
+  return warning(
+    id,
+    `${sentence} If the machine is gone for good, replace it by a new one.${more}`,
+    `kvctl member replace ${id} NEW`,
+  );
 }
 
-function judgeWork({ id, status, note = '' }: ReplicaHealth, { replicas }: Health): Finding[] {
-  const found: Finding[] = [];
-  const say = (severity: Severity, sentence: string, command = ''): void => {
-    found.push({ severity, replica: id, sentence, command });
-  };
-  const role = read.text(status, 'role');
-  const own = read.text(status, 'reason');
-  const reason = note === '' || (role === 'stopped' && own !== '') ? own : note;
-  const down = Array.isArray(status['down']) ? status['down'].map(String) : [];
-  if (role === 'stopped') say('alarm', `Replica ${id} takes no part: ${reason}.`);
-  else if (reason !== '') say(status['ready'] === false ? 'warning' : 'note', `Replica ${id}: ${reason}.`);
-  if (down.length > 0)
-    say(
-      'warning',
+function* judgeWork({ id, status, note: told = '' }: ReplicaHealth, { replicas }: Health): Iterable<Finding> {
+  const isStopped = textIn(status, 'role') === 'stopped';
+  const own = textIn(status, 'reason');
+  const reason = told === '' || (isStopped && own !== '') ? own : told;
+  const { down, ready } = status;
+  if (isStopped) yield alarm(id, `Replica ${id} takes no part: ${reason}.`);
+  else if (reason !== '') yield (ready === false ? warning : note)(id, `Replica ${id}: ${reason}.`);
+  if (Array.isArray(down) && down.length > 0)
+    yield warning(
+      id,
       `Replica ${id} runs without its ${down.join(' and ')}, which somebody stopped on purpose.`,
       `kvctl chaos show --replica ${id}`,
     );
-  const copying = read.fields(status, 'copying');
-  if ('from' in copying) {
-    say(
-      'note',
-      `Replica ${id} copies the data of replica ${read.number(copying, 'from')}: ${copied(copying)}.`,
+  const copying = fieldsIn(status, 'copying');
+  const applied = numberIn(status, 'appliedThrough');
+  const lag = Math.max(...replicas.map((other) => numberIn(other.status, 'chosenThrough'))) - applied;
+  if ('from' in copying)
+    yield note(
+      id,
+      `Replica ${id} copies the data of replica ${numberIn(copying, 'from')}: ${copied(copying)}.`,
     );
-    return found;
-  }
-  const highest = Math.max(0, ...replicas.map((other) => read.number(other.status, 'chosenThrough')));
-  const lag = highest - read.number(status, 'appliedThrough');
   // Without a token, a replica leaves this field out of its status.
-  if (lag > BEHIND_SLOTS && 'appliedThrough' in status)
-    say('note', `Replica ${id} is ${lag} steps behind the others, and catches up by itself.`);
-  return found;
+  else if (lag > BEHIND_SLOTS && 'appliedThrough' in status)
+    yield note(
+      id,
+      `Replica ${id} ${applied === 0 ? 'has no data yet' : `is ${lag} steps behind the others`}, and catches up by itself.`,
+    );
 }
 
 function copied(copying: Readonly<Record<string, unknown>>): string {
-  const done = mebibytes(read.number(copying, 'bytes'));
+  const done = mebibytes(numberIn(copying, 'bytes'));
   if (typeof copying.ofBytes !== 'number') return `${done} so far`;
-  return `${done} of about ${mebibytes(copying.ofBytes)}, ${duration(read.number(copying, 'leftMs'))} left`;
-}
-
-/** True for a replica that has given up its reserve, because its disk is full. */
-export function isDiskFull({ status }: ReplicaHealth): boolean {
-  return 'roomLeftBytes' in status;
+  return `${done} of about ${mebibytes(copying.ofBytes)}, ${duration(numberIn(copying, 'leftMs'))} left`;
 }
 
 export function mebibytes(bytes: number): string {
   return `${Math.floor(bytes / 1024 ** 2)} MiB`;
 }
 
-function judgeDisk(replica: ReplicaHealth): Finding[] {
+function* judgeDisk(replica: ReplicaHealth, { up }: Surroundings): Iterable<Finding> {
   const { id, status, load } = replica;
-  const found: Finding[] = [];
   if (isDiskFull(replica)) {
-    const left = mebibytes(read.number(status, 'roomLeftBytes'));
-    const next =
-      read.text(status, 'role') === 'stopped'
-        ? 'Make room there, and it goes on by itself'
-        : 'Make room there, before it stops voting';
-    const sentence = `The disk of replica ${id} is full: ${left} are left, and it lives on its reserve. ${next}.`;
-    found.push({ severity: 'alarm', replica: id, sentence, command: '' });
+    const next = roleOf(replica) === 'stopped' ? 'and it goes on by itself' : 'before it stops voting';
+    yield alarm(
+      id,
+      `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it lives on its reserve. Make room there, ${next}.`,
+    );
   }
-  const repair = read.list(status, 'repairs').at(-1);
+  const repair = listIn(status, 'repairs').at(-1);
   if (repair !== undefined) {
-    const date = new Date(read.number(repair, 'atMs')).toISOString().slice(0, 10);
-    const sentence = `A start of replica ${id} found its ${read.text(repair, 'part')} damaged on ${date}, and mended it with the help of the others: ${read.text(repair, 'reason')}. Its disk may fail soon: look at it. Then delete the file repairs in its data directory, and this warning ends.`;
-    found.push({ severity: 'warning', replica: id, sentence, command: '' });
+    const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
+    yield warning(
+      id,
+      `Replica ${id} found its ${textIn(repair, 'part')} damaged on ${date}, and mended it: ${textIn(repair, 'reason')}. Its disk may fail soon: look at it. Then delete the file repairs in its data directory, and this warning ends.`,
+    );
   }
-  if (!load) return found;
-  const leads = read.text(status, 'role') === 'leader';
-  const free = read.number(load, 'diskFreeBytes');
-  if (free > 0 && free < FREE_BYTES_WARNING && !isDiskFull(replica)) {
-    const severity = free < FREE_BYTES_ALARM ? 'alarm' : 'warning';
-    const sentence = `The disk of replica ${id} has ${mebibytes(free)} left. Make room, or keep less history.`;
-    found.push({ severity, replica: id, sentence, command: 'kvctl compact --help' });
-  }
-  const syncMs = read.number(load, 'syncMs');
-  if (syncMs > SLOW_SYNC_MS)
-    found.push({
-      severity: 'warning',
-      replica: id,
-      sentence: `The disk of replica ${id} is slow: a write takes ${Math.round(syncMs)} ms. ${leads ? 'It leads, so everybody may wait for it. Let another one lead' : 'It does not lead, so the others do not wait for it'}.`,
-      command: leads ? 'kvctl member move-leader' : '',
-    });
-  return found;
+  if (!load) return;
+  const free = numberIn(load, 'diskFreeBytes');
+  if (free > 0 && free < FREE_BYTES_WARNING && !isDiskFull(replica))
+    yield (free < FREE_BYTES_ALARM ? alarm : warning)(
+      id,
+      `The disk of replica ${id} has ${mebibytes(free)} left. Make room, or keep less history.`,
+      'kvctl compact --help',
+    );
+  const syncMs = numberIn(load, 'syncMs');
+  if (syncMs <= SLOW_SYNC_MS) return;
+  const slow = `The disk of replica ${id} is slow: a write takes ${Math.round(syncMs)} ms.`;
+  if (roleOf(replica) !== 'leader')
+    yield warning(id, `${slow} It does not lead, so the others do not wait for it.`);
+  else if (up === 1) yield warning(id, `${slow} Everybody waits for it.`);
+  else
+    yield warning(
+      id,
+      `${slow} It leads, so everybody may wait for it. Let another one lead.`,
+      'kvctl member move-leader',
+    );
 }
 
 /** Changes carry the time of the leader's clock, and certificates are checked by each one's own. */
 function judgeClock({ id, status }: ReplicaHealth): Finding[] {
-  const aheadMs = read.number(status, 'clockOffsetMs');
+  const aheadMs = numberIn(status, 'clockOffsetMs');
   if (Math.abs(aheadMs) < CLOCK_WARNING_MS) return [];
   const sentence = `The clock of replica ${id} is ${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates count as expired or not yet valid. Set it, and keep it right with NTP.`;
-  return [{ severity: 'warning', replica: id, sentence, command: '' }];
+  return [warning(id, sentence)];
 }
 
 function duration(ms: number): string {
@@ -170,29 +176,17 @@ function duration(ms: number): string {
   return minutes < 120 ? `${minutes} minutes` : `${Math.round(minutes / 60)} hours`;
 }
 
-function judgeTls({ id, status }: ReplicaHealth, nowMs: number): Finding[] {
-  const tls = read.fields(status, 'tls');
-  const problem = read.text(tls, 'problem');
-  const found: Finding[] = [];
-  if (problem !== '')
-    found.push({
-      severity: 'alarm',
-      replica: id,
-      sentence: `The certificate of replica ${id}: ${problem}.`,
-      command: 'kvctl cert renew --dir tls',
-    });
+function* judgeTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<Finding> {
+  const tls = fieldsIn(status, 'tls');
+  const problem = textIn(tls, 'problem');
+  if (problem !== '') yield alarm(id, `The certificate of replica ${id}: ${problem}.`, RENEW);
   for (const [field, name] of Object.entries(NAMES)) {
-    const days = Math.floor((Date.parse(read.text(tls, field)) - nowMs) / DAY_MS);
-    if (!(days < EXPIRY_WARNING_DAYS)) continue;
-    found.push({
-      severity: days < EXPIRY_ALARM_DAYS ? 'alarm' : 'warning',
-      replica: id,
-      sentence:
-        days < 0
-          ? `The ${name} of replica ${id} has expired.`
-          : `The ${name} of replica ${id} expires in ${days} days.`,
-      command: 'kvctl cert renew --dir tls',
-    });
+    const days = Math.floor((Date.parse(textIn(tls, field)) - nowMs) / DAY_MS);
+    if (days < EXPIRY_WARNING_DAYS)
+      yield (days < EXPIRY_ALARM_DAYS ? alarm : warning)(
+        id,
+        `The ${name} of replica ${id} ${days < 0 ? 'has expired' : `expires in ${days} days`}.`,
+        RENEW,
+      );
   }
-  return found;
 }

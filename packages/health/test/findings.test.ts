@@ -115,7 +115,7 @@ test('a disk that damaged something is told of', async (t) => {
   const [told = ''] = said(up(1), up(2), up(3, { repairs }));
   t.match(
     told,
-    /^warning: .*replica 3 found its log damaged on 1970-01-02.*checksum is wrong.*delete the file repairs/,
+    /^warning: Replica 3 found its log damaged on 1970-01-02.*checksum is wrong.*delete the file repairs/,
   );
 });
 
@@ -155,4 +155,29 @@ test('a number that runs twice is one alarm', async (t) => {
     more.filter((sentence) => sentence.startsWith('alarm')),
     [],
   );
+});
+
+test('each command that is named can help', async (t) => {
+  const commands = (...replicas: readonly ReplicaHealth[]): string[] =>
+    findings({ replicas, nowMs: 0 }).flatMap(({ command }) => (command === '' ? [] : [command]));
+  const ended = (id: number): ReplicaHealth => ({ ...down(id), error: 'its certificate has expired' });
+  const RENEW = 'kvctl cert renew --dir tls';
+  const alone = up(1, { role: 'candidate' });
+  t.same(commands(up(1), up(2), ended(3)), [RENEW]);
+  t.same(commands(alone, ended(2), ended(3)), [RENEW, RENEW, RENEW]);
+  t.same(
+    commands(alone, down(2), down(3)),
+    ['kvctl recover plan DIRECTORY'],
+    'no majority can replace anybody',
+  );
+  const only = { ...up(1, { members: members.slice(0, 1) }), load: { syncMs: 900 } };
+  t.same(commands(only), [], 'nobody else could lead');
+  t.match(said(only), [/takes 900 ms/]);
+});
+
+test('a new replica of a recovered cluster is not a billion steps behind', async (t) => {
+  const far = { chosenThrough: 1_000_065_448, appliedThrough: 1_000_065_448 };
+  t.same(said(up(1, far), up(2, far), up(3, { chosenThrough: 0, appliedThrough: 0 })), [
+    'note: Replica 3 has no data yet, and catches up by itself.',
+  ]);
 });

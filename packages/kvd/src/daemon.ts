@@ -212,6 +212,8 @@ class RunningDaemon implements Daemon {
   readonly #local: LocalRoutes | null;
   readonly #clientBytes = new SocketBytes();
   readonly #ticker: Ticker;
+  /** Was the disk full when the state failed last? That is no damage. */
+  #stateLackedRoom = false;
   #lastLeader = 0;
   #lastWelcome = '';
   #stopping: Promise<ExitCode> | null = null;
@@ -516,7 +518,9 @@ class RunningDaemon implements Daemon {
         onChange: () => this.#onChange(),
         onCluster: (clusterId) => this.#notes.setCluster(clusterId),
         onOwnerMessage: (from, topic, body) => this.#onOwnerMessage(from, topic, body),
+        onStateRebuilt: (reason) => this.#onStateRebuilt(reason),
         onFailure: (failure) => {
+          if (failure.kind === 'state') this.#stateLackedRoom = this.#room.lastBytes !== null;
           if (failure.kind === 'removed') return this.#notes.onRemoved(failure.slot);
           // A copy of the directory was in use twice, and the other process is gone. So a new start helps.
           if (failure.kind === 'rolled-back') this.startsAgain = this.#mesh.whyMuted() !== '';
@@ -755,6 +759,14 @@ class RunningDaemon implements Daemon {
     if (text === this.#lastWelcome) return;
     this.#lastWelcome = text;
     this.#listener.broadcastWelcome();
+  }
+
+  #onStateRebuilt(reason: string): void {
+    try {
+      if (!this.#stateLackedRoom) this.#room.repairs = this.#directory.opened.noteRebuilt(reason);
+    } catch (error) {
+      this.#trace.event('warn', 'not-noted', { reason: String(error) });
+    }
   }
 
   #giveUp(reason: string, exitCode: ExitCode = EXIT.storage): void {

@@ -196,6 +196,8 @@ export interface ReplicaListeners {
   readonly onCluster?: (clusterId: ClusterId) => void;
   /** The log or the state failed, or the directory was rolled back. */
   readonly onFailure?: (failure: ReplicaFailure) => void;
+  /** A state that could not be believed, for this reason, was replaced by that of a peer. */
+  readonly onStateRebuilt?: (reason: string) => void;
   /** Called when the owner of a peer sent this with tellOwner(). `body` is a view on the received frame. */
   readonly onOwnerMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
 }

@@ -101,7 +101,7 @@ function isReady(replica: Parts, leader: number): boolean {
  * Why nobody should stop the next replica yet, as a rollout does when this one is ready. A learner that was never to vote,
  * or is to vote for the first time, is not missed.
  */
-function whyCatchingUp({ serving, node, identity }: Parts): string {
+function whyCatchingUp({ serving, node, identity, ports }: Parts): string {
   const { history, leader } = node;
   const named = history.latest?.configuration.members.find(
     ({ replicaId }) => replicaId === identity.replicaId,
@@ -109,6 +109,7 @@ function whyCatchingUp({ serving, node, identity }: Parts): string {
   if (named !== undefined && named.role !== 'learner' && named.incarnation !== identity.incarnation)
     return 'it lost its disk, and has no vote yet';
   if (leader === 0 || !serving.isFarBehind) return '';
+  if (ports.state.appliedThrough === 0) return 'it has no data yet';
   return `it is ${serving.behind(node.peerChosenThrough(leader))} slots behind the leader`;
 }
 

@@ -545,6 +545,16 @@ test('leadership is handed to a voter that has caught up', (t) => {
   behind.speaks(identity(2), { durable: behind.chosenThrough });
   behind.run(REPORT_TICKS);
   t.strictSame(behind.handedTo, [2]);
+  const stuck = new Stage(configurationOf([1, 2, 3]));
+  stuck.speaks(identity(2), { durable: 0 });
+  stuck.run(LONG);
+  stuck.ask({ type: 'move-leader', replicaId: 2 });
+  stuck.run(900);
+  t.match(
+    stuck.answer,
+    { code: 'KVD_MEMBERS_REFUSED', message: /has no data yet/ },
+    'before the time is over',
+  );
   const any = new Stage(configurationOf([1, 2, 3, 4, 5], { 5: 'learner' }));
   any.speaks(identity(2), { durable: 0 });
   any.speaks(identity(3), { durable: 40 });

@@ -166,7 +166,7 @@ function Members({
       help="The replicas of this cluster. A voter counts when changes are chosen; a learner only has the data."
       command="kvctl member plan remove ID"
     >
-      {(all.length === 0 ? known : all).map(({ id, role, leader, note }) => (
+      {(all.length === 0 ? known : all).map(({ id, role, leader, note }, _, members) => (
         <li key={id}>
           <b>Replica {id}</b>
           <span>
@@ -174,7 +174,7 @@ function Members({
             {leader ? ', leads' : ''}
             {note === '' ? '' : `: ${note}`}
           </span>
-          {leader ? <Command text="kvctl member move-leader" /> : null}
+          {leader && members.length > 1 ? <Command text="kvctl member move-leader" /> : null}
         </li>
       ))}
       {waiting.map(({ id, address }) => (

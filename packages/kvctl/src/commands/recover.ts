@@ -62,6 +62,7 @@ export const RECOVERY: Rows = {
           `new cluster ${clusterId}: ${rest.keys} keys, revision ${rest.revision}, contents ${rest.contentHash}`,
           ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
           ...missing,
+          'An archive of the old cluster does not follow this one: give kvctl archive run a new folder.',
         ];
         await context.out.result({ cluster: clusterId, nothingLost, ...rest, directories }, lines.join('\n'));
       }),

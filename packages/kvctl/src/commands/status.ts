@@ -6,6 +6,7 @@ import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { fittedTable, tableOf, widthOf } from '../io/fitted-table.js';
 import { MembersClient } from '../members/members-client.js';
+import { lagText } from '../members/members-text.js';
 import { asTyped, clusterCommand } from '../paths.js';
 import {
   askReplicas,
@@ -18,7 +19,7 @@ import {
 import { unlessAborted } from '../stop.js';
 
 /** Fields that a replica tells only when they matter. */
-const SOMETIMES = ['roomLeftBytes', 'twins', 'clockOffsetMs', 'copying', 'tls'] as const;
+const SOMETIMES = ['roomLeftBytes', 'twins', 'clockOffsetMs', 'copying', 'tls', 'repairs'] as const;
 /** All other JSON fields, in this order. They are null for a replica that cannot be reached. */
 const FIELDS = [
   'role',
@@ -228,14 +229,14 @@ export function statusTable(reports: readonly ReplicaReport[], notes = NO_NOTES)
 
 function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes: Notes): string[] {
   const id = report.id === 0 ? '?' : String(report.id);
-  const lag = report.reachable ? lagOf(report, reports) : (notes.get(report.id)?.lag ?? '');
+  const lag = report.reachable ? lagOf(report, reports) : (notes.get(report.id)?.lag ?? null);
   // Empty for a replica that cannot be reached.
   const own = ['chosenThrough', 'appliedThrough', 'revision', 'ballot', 'stateHash'];
   return [
     id,
     report.address,
     report.reachable ? textOf(report, 'role') : 'unreachable',
-    String(lag),
+    lag === null ? '' : lagText(lag),
     noteOf(report, reports, notes),
     ...own.map((field) => textOf(report, field)),
   ];

@@ -1,5 +1,6 @@
 /** Judges from the leader's report whether a change of the members is done, and what it waits for. Pure. */
 import type { MemberChange, MemberReport, MembersReport } from '@kvd/protocol';
+import { lagText } from './members-text.js';
 
 export interface Progress {
   readonly isDone: boolean;
@@ -74,7 +75,8 @@ function becoming(id: number, report: MembersReport): OpenStep | null {
   const member = memberOf(report, id);
   if (member === undefined) return { stage: `replica ${id} is no longer a member` };
   if (member.role !== 'learner' && member.promoteTo === null) return null;
-  const lag = member.lag === null ? '' : `${member.lag} ${member.lag === 1 ? 'slot' : 'slots'} behind`;
+  const lag =
+    member.lag === null ? '' : `${lagText(member.lag)} ${member.lag === 1 ? 'slot' : 'slots'} behind`;
   return {
     stage: `replica ${id} catches up`,
     detail: [lag, member.note].filter((text) => text !== '').join('; '),

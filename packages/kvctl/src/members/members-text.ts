@@ -98,6 +98,10 @@ function roleText({ role, leader, promoteTo, replaces }: MemberReport): string {
   return promoteTo === null ? role : `${role}, to be ${promoteTo}${instead}`;
 }
 
-function lagText(lag: number | null): string {
-  return lag === null ? '?' : String(lag);
+/** The slots of a restored or recovered cluster begin above this. Who is so far behind has nothing yet. */
+const ALL_SLOTS = 1_000_000_000;
+
+export function lagText(lag: number | null): string {
+  if (lag === null) return '?';
+  return lag < ALL_SLOTS ? String(lag) : 'all';
 }

@@ -114,7 +114,7 @@ export function littleStatus(status: ReplicaStatus, mayJoin: boolean): Answer {
 
 export function littleMetrics({ id, ready }: ReplicaStatus): Answer {
   return metricsAnswer(
-    `# HELP kvd_ready 1 when linearizable requests can be answered. Other metrics need a token.
+    `# HELP kvd_ready 1 when linearizable requests can be answered. Other metrics need a valid token.
 # TYPE kvd_ready gauge
 kvd_ready{replica="${id}"} ${ready ? 1 : 0}
 `,

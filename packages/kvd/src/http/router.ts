@@ -267,7 +267,10 @@ export async function route(
   const needs = needsOfRoute(method, path);
   const refusal = await shared.door.refusalOf(needs, token);
   if (refusal !== null) {
-    const little = method === 'GET' && token === NO_TOKEN ? littleAnswer(shared, path, request) : null;
+    // Prometheus would take a replica that refuses its token for one that is down.
+    const isScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
+    const little =
+      method === 'GET' && (token === NO_TOKEN || isScrape) ? littleAnswer(shared, path, request) : null;
     if (little === null) throw new KvdError(refusal.code, refusal.message);
     return sendAnswer(request, response, little);
   }

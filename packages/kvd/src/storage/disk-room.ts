@@ -18,7 +18,7 @@ export interface Room {
 export class DiskRoom {
   readonly #path: string;
   readonly #hasReserve: () => boolean;
-  readonly #repairs: readonly Repair[];
+  #repairs: readonly Repair[];
   readonly #size: DirectorySize;
 
   /** `repairs`: those that this start knows of. */
@@ -42,6 +42,10 @@ export class DiskRoom {
   /** Told until somebody deletes the file with the notes. */
   get repairs(): readonly Repair[] {
     return this.#repairs.length > 0 && existsSync(join(this.#path, 'repairs')) ? this.#repairs : [];
+  }
+
+  set repairs(repairs: readonly Repair[]) {
+    this.#repairs = repairs;
   }
 
   get disk(): Room['disk'] {

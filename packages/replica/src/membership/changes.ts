@@ -170,6 +170,7 @@ function changeQuorum(size: number, standing: Standing): Resolution {
 }
 
 function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standing): Resolution {
+  if (to === 0 && standing.successor === null) return refused('no other voter could lead now');
   if (to === 0) return { type: 'hand-over', to };
   if (member?.role !== 'voter') return refused(`replica ${to} is no voter`);
   if (to === standing.self) return nothing(`replica ${to} leads already`);

@@ -37,6 +37,8 @@ import { referralFor, referralIn, WitnessGuard } from './witness-guard.js';
 import { type MembershipHost, Standing } from './standing.js';
 import { surveyOf } from './survey.js';
 
+/** A replica that is to lead may take this share of the request's time to catch up. */
+const CATCH_UP_SHARE = 0.6;
 /** A step that has to wait is traced once in this many reports. */
 const SAY_EVERY = 50;
 /** One report in this many goes to everybody, if anything was written since the last one that did. */
@@ -52,7 +54,7 @@ export class Membership {
     readonly asked: Pending | null;
   } | null = null;
   private doneSlot: Slot = 0;
-  private asked: { readonly pending: Pending; readonly query: MembersQuery }[] = [];
+  private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
   /**
    * The round that was confirmed last when this replica last looked. A leader without a newer one dismisses
    * nobody.
@@ -160,7 +162,7 @@ export class Membership {
   /** A request about members reached the leader. */
   ask(pending: Pending, query: MembersQuery): void {
     if (query.change === null || query.plan) this.answer(pending, query);
-    else this.asked.push({ pending, query });
+    else this.asked.push({ pending, query, atTick: this.ticks });
   }
 
   /**
@@ -280,7 +282,12 @@ export class Membership {
     const isLater = resolution.type === 'later' || (refusal !== '' && this.standing.hasJustBegun);
     if (isLater) {
       pending.waitsFor = resolution.type === 'later' ? resolution.message : refusal;
-      this.asked.unshift(first);
+      // Refused in time: a follower that has passed it on could only say that the outcome is unknown.
+      const isOver =
+        query.change?.type === 'move-leader' &&
+        this.ticks - first.atTick > this.host.ticks(pending.request.timeoutMs * CATCH_UP_SHARE);
+      if (isOver) pending.fail('KVD_MEMBERS_REFUSED', pending.waitsFor);
+      else this.asked.unshift(first);
     } else if (refusal !== '') pending.fail('KVD_MEMBERS_REFUSED', refusal);
     else if (resolution.type === 'nothing') this.reply(pending, resolution, resolution.message);
     else if (resolution.type === 'hand-over') this.handOver(pending, resolution);

@@ -134,9 +134,11 @@ export class Standing {
     const durable = this.reports.of(identity)?.durableThrough;
     const target = this.reports.target(identity);
     if (durable === undefined || target === null) return 'it has not reported yet';
-    const wanted = Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough);
+    if (durable >= Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough)) return '';
+    // The slots of a recovered cluster begin high, so their number would mislead.
+    if (durable === 0) return 'it catches up, and has no data yet';
     const behind = this.node.chosenThrough - durable;
-    return durable >= wanted ? '' : `it catches up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
+    return `it catches up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
   }
 
   /**

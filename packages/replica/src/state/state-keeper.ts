@@ -338,6 +338,7 @@ export class StateKeeper {
   /** Goes on from where the state is now. */
   private believe(how: 'reload' | 'snapshot'): void {
     const wasTrusted = this.trust.isTrusted;
+    if (!wasTrusted && how === 'snapshot') this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
     this.trust.onMended(how);
     this.applier.resume();
     if (!wasTrusted) this.replica.loop.onTrust(null);

@@ -62,6 +62,8 @@ export interface OpenedDirectory {
   readonly setAside: readonly string[];
   /** What was set aside or dropped at this start and at earlier ones, the latest last. */
   readonly repairs: readonly Repair[];
+  /** Notes that the state was rebuilt while the replica ran. Returns all repairs. Synced. */
+  noteRebuilt(reason: string): readonly Repair[];
   /** Writes the cluster's id, synced. @throws DirectoryError foreign: the directory has another one */
   setClusterId(clusterId: ClusterId): void;
   /** Makes the next start drop the state, because a scrub failed or a majority contradicts it. Synced. */
@@ -372,6 +374,7 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
     isNew,
     setAside,
     repairs: repairsIn(disk),
+    noteRebuilt: (reason) => noteRepair(disk, 'state', reason),
     setClusterId(clusterId) {
       if (written.clusterId === clusterId) return;
       if (written.clusterId !== NO_CLUSTER) {

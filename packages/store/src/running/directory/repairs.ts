@@ -1,5 +1,5 @@
 /**
- * The notes on what a start set aside or dropped, and when. They stay in the file `repairs` of the data directory, for a
+ * The notes on what was set aside or rebuilt, and when. They stay in the file `repairs` of the data directory, for a
  * disk that damaged something may do so again.
  */
 import { StoreError } from '../../errors.js';
@@ -28,11 +28,12 @@ export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
   }
 }
 
-/** To be called before the repair. A start that is interrupted there repeats it, and it is noted once. */
-export function noteRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): void {
+/** Returns all notes. A start calls it before the repair: if it is interrupted there, it repeats it, and it is noted once. */
+export function noteRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
   const before = repairsIn(disk);
   const last = before.at(-1);
   const others = last?.part === part && last.reason === reason ? before.slice(0, -1) : before;
   const repairs = [...others, { atMs: disk.nowMs(), part, reason }].slice(-REPAIRS_MAX);
   disk.writeText('repairs', `${JSON.stringify(repairs)}\n`);
+  return repairs;
 }
