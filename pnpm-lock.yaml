@@ -252,6 +252,39 @@ importers:
 
   packages/paxos: {}
 
+  packages/playground:
+    dependencies:
+      '@kvd/console':
+        specifier: workspace:*
+        version: link:../console
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/replica':
+        specifier: workspace:*
+        version: link:../replica
+      '@kvd/sim':
+        specifier: workspace:*
+        version: link:../sim
+      '@noble/hashes':
+        specifier: ^1.8.0
+        version: 1.8.2
+      '@preact/signals':
+        specifier: ^2.11.4
+        version: 2.11.4(preact@11.3.0)
+      buffer:
+        specifier: ^6.0.3
+        version: 6.0.3
+      crc-32:
+        specifier: ^1.2.2
+        version: 1.2.2
+      preact:
+        specifier: ^11.3.0
+        version: 11.3.0
+
   packages/protocol:
     dependencies:
       '@msgpack/msgpack':
@@ -713,6 +746,10 @@ packages:
   '@msgpack/msgpack@3.1.3':
     resolution: {integrity: sha512-47XIizs9XZXvuJgoaJUIE2lFoID8ugvc0jzSHP+Ptfk8nTbnR8g788wv48N03Kx0UkAv559HWRQ3yzOgzlRNUA==}
     engines: {node: '>= 18'}
+
+  '@noble/hashes@1.8.2':
+    resolution: {integrity: sha512-VikVyIydzTgljeRv24Tm3dC6OlUzV9maz6WNtXgNsXXqSWsLggZ5SiVRjnIOuPIscCxpV/8PszvRW2mpsVgKBA==}
+    engines: {node: ^14.21.3 || >=16}
 
   '@npmcli/agent@4.0.2':
     resolution: {integrity: sha512-EUEuWAxnL07Sp5/iC/1X6Xj+XThUvnbei9zfRWZdEXa7lss9RTHMhAHBeg+MZ5To9s/gGaSI+UwZTPdYMvKSeg==}
@@ -3003,6 +3040,8 @@ snapshots:
   '@js-sdsl/ordered-map@4.4.2': {}
 
   '@msgpack/msgpack@3.1.3': {}
+
+  '@noble/hashes@1.8.2': {}
 
   '@npmcli/agent@4.0.2(supports-color@7.2.0)':
     dependencies:

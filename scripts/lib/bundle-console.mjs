@@ -1,5 +1,6 @@
 // Bundles the console for browsers into packages/console/page: one script, one style sheet and the page that names
 // them. Their names have a hash of what is in them, so that a browser may keep them. The worker knows the names.
+// The playground lies beside it, and is fetched only by who opens it.
 import fs from 'node:fs';
 import path from 'node:path';
 import { build } from 'esbuild';
@@ -19,36 +20,54 @@ const COMMON = {
 
 export async function bundleConsole() {
   const source = path.join(root, 'packages/console');
-  const { outputFiles } = await build({
-    ...COMMON,
-    entryPoints: {
-      console: path.join(source, 'dist/main.js'),
-      style: path.join(source, 'src/page/style.css'),
-    },
-    entryNames: '[name]-[hash]',
+  fs.rmSync(pageFolder, { recursive: true, force: true });
+  fs.cpSync(path.join(source, 'src/page/icon.svg'), path.join(pageFolder, 'icon.svg'));
+  const names = await bundlePage(source, 'index.html', {
+    entryPoints: { console: 'dist/main.js', style: 'src/page/style.css' },
     // What is imported when it is needed, such as the lessons, becomes a file of its own.
     splitting: true,
     chunkNames: '[name]-[hash]',
-    outdir: pageFolder,
-    write: false,
     format: 'esm',
   });
-  fs.rmSync(pageFolder, { recursive: true, force: true });
-  fs.mkdirSync(pageFolder, { recursive: true });
-  let page = fs.readFileSync(path.join(source, 'src/page/index.html'), 'utf8');
-  for (const { path: file, contents } of outputFiles) {
-    fs.writeFileSync(file, contents);
-    const name = path.basename(file);
-    page = page.replace(`${name.replace(/-\w+\./, '.')}`, name);
-  }
-  fs.copyFileSync(path.join(source, 'src/page/icon.svg'), path.join(pageFolder, 'icon.svg'));
-  const names = fs.readdirSync(pageFolder);
-  fs.writeFileSync(path.join(pageFolder, 'index.html'), page);
   await build({
     ...COMMON,
     entryPoints: [path.join(source, 'dist/reload/worker.js')],
     outfile: path.join(pageFolder, 'worker.js'),
-    format: 'iife',
-    define: { FILES: JSON.stringify(names) },
+    define: { FILES: JSON.stringify(['icon.svg', ...names]) },
   });
+  await bundlePlayground();
+}
+
+/** Its script is no module, so that the page also opens as a file. */
+function bundlePlayground() {
+  const source = path.join(root, 'packages/playground');
+  const nodeParts = path.join(source, 'dist/node-parts.js');
+  const { version } = JSON.parse(fs.readFileSync(path.join(root, 'package.json'), 'utf8'));
+  const setup = (bundler) => {
+    // The store also has code for real disks. It is left out as unused, with what it imports of Node.js.
+    bundler.onResolve({ filter: /^(node:|(classic-)?level$)/ }, ({ path: name }) =>
+      /^node:(buffer|crypto|zlib|util\/types)$/.test(name)
+        ? { path: nodeParts }
+        : { external: true, sideEffects: false },
+    );
+  };
+  return bundlePage(source, 'playground.html', {
+    entryPoints: ['dist/main.js', 'src/page/playground.css'].map((file) => ({ in: file, out: 'playground' })),
+    // Made as a module, since unused files have top-level await. No import is left in it.
+    format: 'esm',
+    inject: [nodeParts],
+    define: { VERSION: JSON.stringify(version) },
+    plugins: [{ name: 'without-node', setup }],
+  });
+}
+
+/** Writes the files of a page, and the page that names them. Returns their names. */
+async function bundlePage(source, pageName, options) {
+  const settings = { absWorkingDir: source, entryNames: '[name]-[hash]', outdir: pageFolder, metafile: true };
+  const { metafile } = await build({ ...COMMON, ...settings, ...options });
+  const names = Object.keys(metafile.outputs).map((file) => path.basename(file));
+  let page = fs.readFileSync(path.join(source, 'src/page/index.html'), 'utf8');
+  for (const name of names) page = page.replace(name.replace(/-\w+\./, '.'), name);
+  fs.writeFileSync(path.join(pageFolder, pageName), page);
+  return names;
 }

@@ -1,11 +1,12 @@
 /** The frame of the page: its header, who uses it, its notices, and the view that the address names. */
 import { useSignal } from '@preact/signals';
-import { useEffect, useRef } from 'preact/hooks';
+import { useEffect } from 'preact/hooks';
 import { asked, reach } from './api/call.js';
 import { ClusterView } from './cluster/cluster-view.js';
 import { CoordinationView } from './coordination/coordination-view.js';
 import { DataView } from './data/data-view.js';
 import { Button, Command, Empty, Field, Form, Help, type Parent, Problem } from './parts/basics.js';
+import { HelpBubble } from './parts/help.js';
 import { useUntilAborted } from './parts/hooks.js';
 import { ThemeButton } from './parts/theme.js';
 import { whileSeen } from './parts/visible.js';
@@ -207,41 +208,4 @@ function Notice({ children }: Parent) {
       <p>{children}</p>
     </section>
   );
-}
-
-const GAP = 8;
-
-/** Shows the explanation of a word beside it, on hover, focus and touch. One place for all words, always on screen. */
-function HelpBubble() {
-  const bubble = useRef<HTMLDivElement>(null);
-  useUntilAborted((signal) => {
-    const hide = (): void => {
-      if (bubble.current !== null) bubble.current.hidden = true;
-    };
-    const show = ({ target }: Event): void => {
-      const word = target instanceof Element ? target.closest<HTMLElement>('[data-help]') : null;
-      const text = word?.dataset['help'] ?? '';
-      if (word === null || text === '' || bubble.current === null) hide();
-      else placeBubble(bubble.current, word, text);
-    };
-    const onKey = ({ key }: KeyboardEvent): void => {
-      if (key === 'Escape') hide();
-    };
-    document.addEventListener('mouseover', show, { signal });
-    document.addEventListener('focusin', show, { signal });
-    document.addEventListener('keydown', onKey, { signal });
-    document.addEventListener('scroll', hide, { signal, capture: true });
-  }, []);
-  return <div class="bubble" ref={bubble} hidden aria-hidden="true" />;
-}
-
-function placeBubble(bubble: HTMLDivElement, word: HTMLElement, text: string): void {
-  bubble.textContent = text;
-  bubble.hidden = false;
-  const at = word.getBoundingClientRect();
-  const { offsetWidth, offsetHeight } = bubble;
-  const isAbove = at.bottom + GAP + offsetHeight > innerHeight;
-  const left = Math.min(Math.max(GAP, at.left), innerWidth - offsetWidth - GAP);
-  bubble.style.left = `${left}px`;
-  bubble.style.top = `${isAbove ? at.top - offsetHeight - GAP : at.bottom + GAP}px`;
 }

@@ -1,5 +1,5 @@
 /**
- * @kvd/sim: a deterministic simulator of whole clusters. It is private; tests and bin/kvd-sim use it.
+ * @kvd/sim: a deterministic simulator of whole clusters. It is private; tests, the playground and bin/kvd-sim use it.
  *
  * - command/: the command kvd-sim, which runs seeds, shows progress and shrinks failures
  * - plan/: what a seed decides, as data, and how it is drawn
@@ -13,11 +13,15 @@
  * - reference/: a plain model of the data, which the judges compare with
  * - bugs/: bugs that are planted to test the judges
  */
-export type { Bug } from './bugs/bug.js';
+export { withRules } from './bugs/broken-cores.js';
+export { type Bug, wrap } from './bugs/bug.js';
 export { hunt, PLANTED_BUGS } from './bugs/index.js';
 export { ONCE_REAL_BUGS } from './bugs/once-real.js';
 export { runSeeds } from './command/campaign.js';
 export { EXIT, main } from './command/main.js';
+export { lessonPlan } from './lessons/stage.js';
+export { ShownDisks, valueText } from './lessons/shown-disks.js';
+export type { Host } from './machine/host.js';
 export type { Parts } from './parts.js';
-export { simulate } from './run/world.js';
+export { simulate, World } from './run/world.js';
 export { planOf, SCENARIOS } from './scenarios/index.js';

@@ -8,6 +8,9 @@ import { applyLine, Board, type SlotLine } from './board.js';
 import type { Step } from './step.js';
 
 export const board = new Board();
+/** The latest steps, for a picture of them. */
+export const recent: Step[] = [];
+const RECENT_MAX = 1_000;
 /** Changes when the board has to be drawn again. */
 export const version = signal(0);
 /** While this is true, the picture stands still. What happens meanwhile is added afterwards. */
@@ -41,6 +44,8 @@ effect(() => {
 
 function add(): void {
   for (const step of waiting) board.apply(step);
+  recent.push(...waiting.slice(-RECENT_MAX));
+  recent.splice(0, recent.length - RECENT_MAX);
   waiting = [];
   draw();
 }

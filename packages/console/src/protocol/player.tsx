@@ -8,6 +8,8 @@ export interface Player {
   readonly at: Signal<number>;
   readonly last: number;
   readonly playing: Signal<boolean>;
+  /** True when it makes further steps behind the last one. */
+  readonly goesOn?: boolean;
   /** Goes to a place, and stays there. */
   readonly go: (at: number) => void;
 }
@@ -41,8 +43,8 @@ interface StepButtonsProps {
   readonly on: string;
 }
 
-export function StepButtons({ player: { at, last, playing, go }, back, on }: StepButtonsProps) {
-  const isAtEnd = at.value >= last;
+export function StepButtons({ player: { at, last, playing, goesOn, go }, back, on }: StepButtonsProps) {
+  const isAtEnd = at.value >= last && !goesOn;
   const play = (): void => {
     playing.value = isAtEnd || !playing.value;
     if (isAtEnd) at.value = 0;

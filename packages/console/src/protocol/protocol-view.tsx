@@ -1,19 +1,18 @@
 /** The protocol at work: what each replica does with each change, live, or from a trace of the simulator. */
-import { useComputed, useSignal } from '@preact/signals';
+import { useSignal } from '@preact/signals';
 import { call, sentenceOf } from '../api/call.js';
 import { BreakButtons } from '../cluster/break-buttons.js';
 import { Button, Empty, Help, Problem } from '../parts/basics.js';
-import { clock } from '../parts/format.js';
 import { setting, useAttempt } from '../parts/hooks.js';
 import { CutButtons, CutsNow } from '../scenarios/cuts-view.js';
 import { isListening, members, voters } from '../state/cluster.js';
 import { local } from '../state/local.js';
 import { BoardView } from './board-view.js';
 import { FollowView } from './follow-view.js';
-import { board, isHeld, version } from './live-board.js';
-import { PlayerButtons, usePlayer } from './player.js';
-import { stepSentence } from './step.js';
-import { boardAt, readTrace, type Trace } from './trace.js';
+import { board, isHeld, recent, version } from './live-board.js';
+import { Picture } from './picture.js';
+import { readTrace, type Trace } from './trace.js';
+import { TraceView } from './trace-view.js';
 
 /** The key that the page writes for a trial. No program uses this name. */
 const TRIAL_KEY = 'kvd/console/hello';
@@ -60,6 +59,7 @@ function Live() {
   const picked = useSignal('');
   /** Counts the requests that were followed, so that each gets a new view; 0: none. */
   const following = useSignal(0);
+  const isPictured = useSignal(false);
   const wanted = useSignal('');
   const { problem, run } = useAttempt();
   const request = (method: 'PUT' | 'GET'): void => {
@@ -116,6 +116,10 @@ function Live() {
       ) : (
         <BoardView board={board} picked={picked} voters={voters.value.length} version={version.value} />
       )}
+      <details onToggle={({ currentTarget }) => (isPictured.value = currentTarget.open)}>
+        <summary>A picture of the latest steps, to save</summary>
+        {isPictured.value && <Picture ids={ids} steps={[...recent]} />}
+      </details>
     </>
   );
 }
@@ -137,61 +141,3 @@ function BreakHere({ ids }: { readonly ids: readonly number[] }) {
   );
 }
 
-const STEP_MS = 350;
-/** How many steps before the present one are listed. */
-const LISTED = 12;
-
-/** Plays a trace: the board as it was at each step, forwards and back, to where a rule broke. */
-function TraceView({ trace, onClose }: { readonly trace: Trace; readonly onClose: () => void }) {
-  const { steps, brokenAt } = trace;
-  const player = usePlayer(0, steps.length, false, () => STEP_MS);
-  const picked = useSignal('');
-  const { at } = player;
-  const board = useComputed(() => boardAt(trace, at.value));
-  const now = steps[at.value - 1];
-  const toMessage = (direction: 1 | -1): void => {
-    let next = at.value + direction;
-    while (next > 0 && next < steps.length && steps[next - 1]?.type !== 'message') next += direction;
-    player.go(next);
-  };
-  return (
-    <section class="trace" aria-label="A trace of the simulator">
-      <header class="title">
-        <h1>
-          {trace.scenario}, seed {trace.seed}
-        </h1>
-        <Button class="quiet" onClick={onClose}>
-          Back to the live cluster
-        </Button>
-      </header>
-      <p class={brokenAt === null ? 'help' : 'problem'}>
-        {brokenAt === null
-          ? 'All rules held.'
-          : stepSentence(steps[brokenAt - 1] ?? { type: 'verdict', at: 0 })}
-      </p>
-      <PlayerButtons player={player} />
-      <div class="actions">
-        <Button onClick={() => toMessage(-1)}>Message before</Button>
-        <Button onClick={() => toMessage(1)}>Next message</Button>
-        {brokenAt !== null && (
-          <Button class="main" onClick={() => player.go(brokenAt)}>
-            To where the rule broke
-          </Button>
-        )}
-      </div>
-      <ol class="log" aria-live="polite">
-        {steps.slice(Math.max(0, at.value - LISTED), at.value).map((step, i, shown) => (
-          <li key={at.value - shown.length + i} class={`${step.type} ${step === now ? 'now' : ''}`}>
-            <time>{clock(step.at)}</time> {stepSentence(step)}
-          </li>
-        ))}
-      </ol>
-      <BoardView
-        board={board.value}
-        picked={picked}
-        version={at.value}
-        active={now?.replica ?? now?.to ?? 0}
-      />
-    </section>
-  );
-}

@@ -46,6 +46,10 @@ export function LearnView() {
           </li>
         ))}
       </ol>
+      <p>
+        Then try it yourself: in the <a href="/console/playground.html">playground</a> you hold back messages,
+        kill replicas, and switch off the rules one by one.
+      </p>
       <Help>
         Nothing here is made up: kvd's own code has played it on simulated machines, and each sentence was
         checked against what it did.

@@ -19,17 +19,23 @@ interface MomentProps {
 export function MomentView({ now, before }: MomentProps) {
   return (
     <>
-      <Disks now={now} before={before} />
+      <DisksView now={now} before={before} />
       {now.messages.length > 0 && <Messages {...now} />}
       {now.clients.length > 0 && <Clients {...now} />}
     </>
   );
 }
 
-function Disks({ now: { replicas, chosen }, before }: MomentProps) {
+interface DisksProps {
+  readonly now: Pick<Moment, 'replicas' | 'chosen'>;
+  readonly before: Pick<Moment, 'replicas'> | undefined;
+  readonly title?: string;
+}
+
+export function DisksView({ now: { replicas, chosen }, before, title }: DisksProps) {
   return (
-    <section aria-label="Disks">
-      <h2>On the disks</h2>
+    <section aria-label={title ?? 'Disks'}>
+      <h2>{title ?? 'On the disks'}</h2>
       <div class="board disks" role="group" aria-label="The logs" tabIndex={0}>
         <table>
           <thead>

@@ -78,7 +78,7 @@ async function readFiles(): Promise<ReadonlyMap<string, PageFile>> {
 async function readPageFile(name: string): Promise<PageFile> {
   const plain = await readFile(join(FOLDER, name));
   // The names of the other files have a hash, or what they show never changes.
-  const isNamedOnce = name !== PAGE && name !== WORKER;
+  const isNamedOnce = extname(name) !== '.html' && name !== WORKER;
   const headers = {
     'Content-Type': TYPES[extname(name)] ?? 'application/octet-stream',
     'Referrer-Policy': 'no-referrer',

@@ -12,8 +12,6 @@ export interface ShownEntry {
   readonly value: string;
 }
 
-/** The majority of the three replicas of a lesson. */
-const MAJORITY = 2;
 const MEMBERS = 'members';
 export const EMPTY = 'empty';
 
@@ -49,6 +47,8 @@ export class ShownDisks {
   /** Who had which value on disk at which ballot, by slot. */
   readonly #votes = new Map<Slot, Map<string, { readonly value: string; readonly voters: Set<string> }>>();
 
+  constructor(private readonly replicas = 3) {}
+
   of(incarnation: string): ShownDisk {
     const disk = this.#disks.get(incarnation) ?? new ShownDisk();
     this.#disks.set(incarnation, disk);
@@ -72,7 +72,9 @@ export class ShownDisks {
   /** The values that a majority has had on disk at one ballot. Of a cluster that is in order: at most one. */
   chosenIn(slot: Slot): string[] {
     const votes = [...(this.#votes.get(slot)?.values() ?? [])];
-    return [...new Set(votes.filter(({ voters }) => voters.size >= MAJORITY).map(({ value }) => value))];
+    return [
+      ...new Set(votes.filter(({ voters }) => voters.size > this.replicas / 2).map(({ value }) => value)),
+    ];
   }
 
   /** The value that was proposed in the slot at the ballot; undefined: it is on no disk yet. */
@@ -92,10 +94,11 @@ export class ShownDisks {
 }
 
 function shown({ slot, ballot, value, chosen }: LogEntry): ShownEntry {
-  return { slot, ballot: chosen ? '' : formatBallot(ballot), value: textOf(value) };
+  return { slot, ballot: chosen ? '' : formatBallot(ballot), value: valueText(value) };
 }
 
-function textOf(value: Value): string {
+/** What was put, or the kind of the value. */
+export function valueText(value: Value): string {
   if (value.type !== 'batch') return value.type === 'noop' ? EMPTY : MEMBERS;
   const commands = decodeBatch(value.bytes).commands.map(decodeCommand);
   return commands.map((command) => (command.type === 'put' ? text(command.value) : command.type)).join(', ');

@@ -272,7 +272,7 @@ export function lastWith(steps: readonly Told[], fields: Partial<Told>): Told | 
 }
 
 /** kvd's own timing, on a network and disks that do nothing unexpected. */
-function lessonPlan(seed: number): Plan {
+export function lessonPlan(seed: number): Plan {
   return {
     seed,
     scenario: 'lesson',

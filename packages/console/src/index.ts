@@ -1,0 +1,10 @@
+/** The parts of the console that the playground shows, too. The console itself begins in main.tsx. */
+export { HelpBubble } from './parts/help.js';
+export { ThemeButton } from './parts/theme.js';
+export { Picture } from './protocol/picture.js';
+export { PlayerButtons } from './protocol/player.js';
+export type { Step } from './protocol/step.js';
+export { readTrace, type Trace } from './protocol/trace.js';
+export { TraceView } from './protocol/trace-view.js';
+export { DisksView } from './scenarios/moment-view.js';
+export type { Moment } from './scenarios/lesson.js';

@@ -1,0 +1,76 @@
+/** Plays a trace: the board as it was at each step, forwards and back, to where a rule broke. */
+import { useComputed, useSignal } from '@preact/signals';
+import { Button } from '../parts/basics.js';
+import { clock } from '../parts/format.js';
+import { BoardView } from './board-view.js';
+import { Picture } from './picture.js';
+import { PlayerButtons, usePlayer } from './player.js';
+import { stepSentence } from './step.js';
+import { boardAt, type Trace } from './trace.js';
+
+const STEP_MS = 350;
+/** How many steps before the present one are listed. */
+const LISTED = 12;
+const PICTURED = 200;
+
+interface TraceProps {
+  readonly trace: Trace;
+  /** The words on the button that closes it. */
+  readonly closes?: string;
+  readonly onClose: () => void;
+}
+
+export function TraceView({ trace, closes = 'Back to the live cluster', onClose }: TraceProps) {
+  const { steps, brokenAt } = trace;
+  const player = usePlayer(0, steps.length, false, () => STEP_MS);
+  const picked = useSignal('');
+  const { at } = player;
+  const board = useComputed(() => boardAt(trace, at.value));
+  const now = steps[at.value - 1];
+  const toMessage = (direction: 1 | -1): void => {
+    let next = at.value + direction;
+    while (next > 0 && next < steps.length && steps[next - 1]?.type !== 'message') next += direction;
+    player.go(next);
+  };
+  return (
+    <section class="trace" aria-label="A trace of the simulator">
+      <header class="title">
+        <h1>
+          {trace.scenario}, seed {trace.seed}
+        </h1>
+        <Button class="quiet" onClick={onClose}>
+          {closes}
+        </Button>
+      </header>
+      <p class={brokenAt === null ? 'help' : 'problem'}>
+        {brokenAt === null
+          ? 'All rules held.'
+          : stepSentence(steps[brokenAt - 1] ?? { type: 'verdict', at: 0 })}
+      </p>
+      <PlayerButtons player={player} />
+      <div class="actions">
+        <Button onClick={() => toMessage(-1)}>Message before</Button>
+        <Button onClick={() => toMessage(1)}>Next message</Button>
+        {brokenAt !== null && (
+          <Button class="main" onClick={() => player.go(brokenAt)}>
+            To where the rule broke
+          </Button>
+        )}
+      </div>
+      <ol class="log" aria-live="polite">
+        {steps.slice(Math.max(0, at.value - LISTED), at.value).map((step, i, shown) => (
+          <li key={at.value - shown.length + i} class={`${step.type} ${step === now ? 'now' : ''}`}>
+            <time>{clock(step.at)}</time> {stepSentence(step)}
+          </li>
+        ))}
+      </ol>
+      <BoardView
+        board={board.value}
+        picked={picked}
+        version={at.value}
+        active={now?.replica ?? now?.to ?? 0}
+      />
+      <Picture ids={trace.replicas} steps={steps.slice(Math.max(0, at.value - PICTURED), at.value)} />
+    </section>
+  );
+}

@@ -1,0 +1,336 @@
+/**
+ * A cluster of the simulator that a player moves. The replicas are the product's. Their messages wait on the way until a
+ * move decides about them, and time all but stands still between moves. The same moves give the same run.
+ *
+ * A move is words with dots between them:
+ *   put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   about a replica
+ *   stall.1                                             its disk hangs, or goes on
+ *   cut.1.2                                             cuts a link, or mends it
+ *   pass.accept.1.2 drop.… double.… hold.…              about the oldest such message; a further number skips so many
+ *   next wait heartbeats                                the oldest message that is not held; time; show or hide heartbeats
+ */
+import type { Moment, Step } from '@kvd/console';
+import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
+import { decodePeerFrame } from '@kvd/replica';
+import { type Host, lessonPlan, type Parts, ShownDisks, valueText, World, wrap } from '@kvd/sim';
+import { type Letter, sayingOf } from './messages.js';
+
+/** Virtual time after each move. It is enough for the disks, and far too short for a time-out. */
+const MOVE_MS = 1;
+/** Time for a process to start and be connected. */
+const START_MS = 50;
+/** The longest wait. It is enough for an election. */
+const WAIT_MS = 1_500;
+const STEPS_MAX = 300;
+const UNSEEN = /heartbeat|answer|report|probe/;
+const COLOURS = ['blue', 'green', 'orange'];
+const KEY = Buffer.from('colour');
+
+/** What is shown after a move. */
+export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
+  /** The move, and what came of it, in words. */
+  readonly told: readonly string[];
+  readonly letters: readonly Letter[];
+  readonly clients: readonly string[];
+  /** The replicas whose disks hang. */
+  readonly stalled: readonly number[];
+  readonly showsHeartbeats: boolean;
+  /** What must never happen, once it has. */
+  readonly verdict: string | null;
+  /** What the replicas did and sent lately. */
+  readonly steps: readonly Step[];
+}
+
+interface Flying extends Letter {
+  isHeld: boolean;
+  readonly arrive: () => void;
+}
+
+export class Game {
+  readonly world: World;
+  /** The view before the first move, and one after each. */
+  readonly views: View[] = [];
+  readonly #disks: ShownDisks;
+  /** The values that replicas took for chosen, by slot. */
+  readonly #applied = new Map<number, Set<string>>();
+  readonly #cuts = new Set<string>();
+  readonly #paused = new Set<number>();
+  /** The writes that wait, for each disk that hangs. */
+  readonly #stalled = new Map<number, (() => void)[]>();
+  readonly #clients: string[] = [];
+  #letters: Flying[] = [];
+  #told: string[] = [];
+  #puts = 0;
+  #lastId = 0;
+  /** The latest put that its client was told of. */
+  #done = { revision: 0, value: '' };
+  #verdict: string | null = null;
+  #showsHeartbeats = false;
+  #isSettling = false;
+  /** The steps since the cluster was founded, and how many of the record were looked at. */
+  readonly #steps: Step[] = [];
+  #stepsSeen = 0;
+
+  private constructor(replicas: number, bug: Parts) {
+    this.#disks = new ShownDisks(replicas);
+    const parts: Parts = {
+      ...bug,
+      log: (log, owner) => {
+        this.#disks.observe(log, owner.identity.incarnation);
+        wrap(log, 'write', (write) => (batch, done) => {
+          if (!this.#stalled.get(owner.id)?.push(() => write(batch, done))) write(batch, done);
+        });
+        bug.log?.(log, owner);
+      },
+      state: (state) =>
+        wrap(state, 'apply', (apply) => (slot, value) => {
+          this.#applied.set(slot, (this.#applied.get(slot) ?? new Set<string>()).add(valueText(value)));
+          return apply(slot, value);
+        }),
+    };
+    const plan = lessonPlan(1);
+    const quick = { weather: { ...plan.weather, delayMs: 0.01 }, syncMs: 0.01, readMs: 0.01 };
+    this.world = new World({ ...plan, ...quick, replicas }, { parts, records: true });
+    wrap(this.world, 'settle', () => () => (this.#isSettling = true));
+  }
+
+  /** Opens a cluster that replica 1 leads. */
+  static async open(replicas: number, bug: Parts = {}): Promise<Game> {
+    const game = new Game(replicas, bug);
+    const { hosts, clock, network } = game.world;
+    for (const host of hosts) clock.after(0, () => host.start());
+    await game.#run(START_MS / 2);
+    await game.#act('stand', ['1']);
+    await game.#run(WAIT_MS, () => hosts.every(({ state }) => (state?.appliedThrough ?? 0) > 0));
+    await game.#run(200);
+    wrap(
+      network,
+      'send',
+      (send) => (from, to, bytes, isAhead) =>
+        game.#intercepts(from as Host, to as Host, bytes) || send(from, to, bytes, isAhead),
+    );
+    game.#stepsSeen = game.#recorded.length;
+    game.#told = ['Replica 1 leads. Let a client put something.'];
+    game.#look();
+    return game;
+  }
+
+  get #recorded(): readonly Step[] {
+    return (this.world.journal.recording?.events ?? []) as unknown as Step[];
+  }
+
+  async play(move: string): Promise<View> {
+    this.#told = [];
+    const [verb = '', ...words] = move.split('.');
+    const sentence = (await this.#act(verb, words)) ?? `“${move}” is not possible here.`;
+    await this.#run(MOVE_MS);
+    this.#told.unshift(sentence);
+    return this.#look();
+  }
+
+  /** Returns what was done; undefined: nothing. */
+  async #act(verb: string, words: readonly string[]): Promise<string | undefined> {
+    const host = this.world.hosts[Number(words[0]) - 1];
+    if (host !== undefined)
+      return verb === 'cut' ? this.#cut(host.id, Number(words[1])) : this.#actOn(host, verb);
+    if (verb === 'heartbeats') {
+      this.#showsHeartbeats = !this.#showsHeartbeats;
+      return `Heartbeats are ${this.#showsHeartbeats ? 'shown' : 'quiet'} from now on.`;
+    }
+    const [type, from, to, skipped = 0] = words;
+    const letter =
+      verb === 'next'
+        ? this.#letters.find(({ isHeld }) => !isHeld)
+        : this.#letters.filter((each) => nameOf(each) === `${type}.${from}.${to}`)[Number(skipped)];
+    if (letter !== undefined) return this.#decide(letter, verb);
+    if (verb !== 'wait' && verb !== 'next') return undefined;
+    const [{ nowMs }, lastId] = [this.world.clock, this.#lastId];
+    await this.#run(WAIT_MS, () => this.#lastId > lastId);
+    return `${Math.round(this.world.clock.nowMs - nowMs)} ms pass.`;
+  }
+
+  #decide(letter: Flying, verb: string): string | undefined {
+    const what = `“${letter.says}” from replica ${letter.from}`;
+    if (verb === 'hold') {
+      letter.isHeld = !letter.isHeld;
+      return `${what} ${letter.isHeld ? 'is held back' : 'travels on'}.`;
+    }
+    if (verb === 'double') {
+      this.#letters.push({ ...letter, id: ++this.#lastId });
+      return `${what} is on its way twice.`;
+    }
+    if (!['pass', 'next', 'drop'].includes(verb)) return undefined;
+    this.#letters = this.#letters.filter((each) => each !== letter);
+    if (verb === 'drop') return `${what} is lost.`;
+    letter.arrive();
+    return `Replica ${letter.to} gets ${what}.`;
+  }
+
+  async #actOn(host: Host, verb: string): Promise<string | undefined> {
+    const who = `Replica ${host.id}`;
+    if (verb === 'kill' || verb === 'wipe') {
+      if (verb === 'kill') host.crash();
+      // With an empty disk it joins. Founding anew would be another cluster.
+      else host.replaceDisk();
+      host.heldDown = 1;
+      this.#paused.delete(host.id);
+      this.#stalled.delete(host.id);
+      this.#letters = this.#letters.filter(({ to }) => to !== host.id);
+      return verb === 'kill'
+        ? `${who} is killed. Only its disk is left.`
+        : `${who} dies, and its disk is wiped.`;
+    }
+    if (!host.isUp) {
+      if (verb !== 'start') return undefined;
+      host.heldDown = 0;
+      host.start();
+      await this.#run(WAIT_MS, () => host.isUp);
+      await this.#run(START_MS);
+      return `${who} starts with what is on its disk.`;
+    }
+    if (verb === 'put' || verb === 'get') return this.#ask(host.id, verb);
+    if (verb === 'stand') {
+      host.deliver(() => host.replica?.campaign());
+      return `${who} is told to stand for election.`;
+    }
+    if (verb === 'stall') {
+      const writes = this.#stalled.get(host.id);
+      if (!this.#stalled.delete(host.id)) this.#stalled.set(host.id, []);
+      for (const write of writes ?? []) write();
+      return `The disk of replica ${host.id} ${writes ? 'goes on' : 'hangs'}.`;
+    }
+    if (verb !== 'pause') return undefined;
+    if (this.#paused.delete(host.id)) host.resume();
+    else if (this.#paused.add(host.id)) host.pause();
+    return `${who} ${this.#paused.has(host.id) ? 'is paused. What arrives waits' : 'goes on'}.`;
+  }
+
+  #cut(a: number, b: number): string | undefined {
+    if (a === b || this.world.hosts[b - 1] === undefined) return undefined;
+    if (this.#cuts.delete(linkOf(a, b))) return `The link between ${a} and ${b} is mended.`;
+    this.#cuts.add(linkOf(a, b));
+    this.#letters = this.#letters.filter(({ from, to }) => linkOf(from, to) !== linkOf(a, b));
+    return `The link between ${a} and ${b} is cut.`;
+  }
+
+  #ask(replica: number, verb: 'put' | 'get'): string {
+    const id = this.#clients.length;
+    const round = Math.floor(this.#puts / COLOURS.length);
+    const value = verb === 'get' ? '' : `${COLOURS[this.#puts++ % COLOURS.length]}${round ? round + 1 : ''}`;
+    const wish = `replica ${replica} ${verb === 'get' ? 'for the colour' : `to store ${value}`}`;
+    const before = this.#done;
+    const onResponse = (_: number, response: Response): void => {
+      let answer = 'that nobody knows';
+      if (response.type === 'entry') {
+        answer = `that it is ${response.entry === null ? 'not set' : Buffer.from(response.entry.value).toString()}`;
+        if (response.revision < before.revision)
+          this.#verdict ??= `A client heard ${answer}, although ${before.value} was stored before it asked.`;
+      } else if (response.type === 'result' && response.result.type === 'put') {
+        answer = 'that it is stored';
+        if (response.result.revision > this.#done.revision) this.#done = { ...response.result, value };
+      }
+      this.#told.push((this.#clients[id] = `The client that asked ${wish} hears ${answer}.`));
+    };
+    const handlers = { onResponse, onWelcome: () => undefined, onWatchMessage: () => undefined };
+    const client = { id, slowMs: 0, onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers) };
+    const command = encodeCommand({ type: 'put', origin: NO_ORIGIN, key: KEY, value: Buffer.from(value) });
+    const request =
+      verb === 'put'
+        ? ({ type: 'mutate', command } as const)
+        : ({ type: 'get', consistency: 'linearizable', key: KEY, revision: 0 } as const);
+    this.#clients.push(`The client that asked ${wish} has no answer.`);
+    this.world.connections.request(client, replica, encodeRequest(1, { ...request, timeoutMs: 60_000 }));
+    return `A client asks ${wish}.`;
+  }
+
+  /** Takes a message from the network. Returns false for one that is to pass unseen. */
+  #intercepts({ id: from, identity }: Host, receiver: Host, bytes: Uint8Array): boolean {
+    const to = receiver.id;
+    let isTaken = this.#cuts.has(linkOf(from, to));
+    if (isTaken || identity === null || !receiver.isUp) return isTaken;
+    decodePeerFrame(bytes, ({ message }) => {
+      const says = sayingOf(message, this.#showsHeartbeats);
+      const ahead = this.#letters.filter((each) => each.from === from && each.to === to);
+      // What is unseen overtakes nothing that the player sees: it is lost instead.
+      isTaken = says !== null || ahead.length > 0;
+      // What is sent again while it is still on its way would only fill the page.
+      if (says === null || ahead.some((each) => each.says === says)) return;
+      const arrive = (): void => receiver.deliver(() => receiver.onFrame(identity, bytes));
+      this.#letters.push({ id: ++this.#lastId, from, to, type: message.type, says, isHeld: false, arrive });
+    });
+    return isTaken;
+  }
+
+  /** Lets so much virtual time pass, or less if `isOver` says so. */
+  async #run(ms: number, isOver = (): boolean => false): Promise<void> {
+    const { world } = this;
+    const endMs = world.clock.nowMs + ms;
+    for (let more = true; more && !isOver(); ) {
+      // Asynchronous work, such as opening a directory, ends before the next event.
+      if (this.#isSettling) await new Promise((resolve) => setImmediate(resolve));
+      this.#isSettling = false;
+      world.network.flush();
+      world.guard(() => (more = world.clock.step(endMs)));
+    }
+  }
+
+  #look(): View {
+    const { hosts } = this.world;
+    const replicas = hosts.map((host) => {
+      const { id, identity, replica } = host;
+      const disk = this.#disks.of(host.isDiskLost && !host.isUp ? '' : (identity?.incarnation ?? ''));
+      const { role, leader, chosenThrough } = replica?.status() ?? {
+        role: 'down',
+        leader: 0,
+        chosenThrough: disk.chosenThrough,
+      };
+      const state = this.#paused.has(id)
+        ? 'is paused'
+        : (STATES[role] ?? (leader === 0 ? 'waits' : 'follows'));
+      const cutFrom = hosts.map((other) => other.id).filter((other) => this.#cuts.has(linkOf(id, other)));
+      const log = disk.entries.map((entry) => ({ ...entry, isKnown: entry.slot <= chosenThrough }));
+      return { id, state, promised: disk.promised, cutFrom, log };
+    });
+    this.#steps.push(
+      ...this.#recorded.slice(this.#stepsSeen).filter(({ message = '' }) => !UNSEEN.test(message)),
+    );
+    this.#stepsSeen = this.#recorded.length;
+    const before = this.views.at(-1);
+    const last = Math.max(...replicas.map(({ log }) => log.at(-1)?.slot ?? 0), ...this.#applied.keys());
+    const chosen = Array.from({ length: last }, (_, index) => {
+      const slot = index + 1;
+      const values = [...new Set([...this.#disks.chosenIn(slot), ...(this.#applied.get(slot) ?? [])])];
+      const known = before === undefined ? values : (before.chosen[index]?.values ?? []);
+      for (const value of values.filter((each) => !known.includes(each)))
+        this.#told.push(`In slot ${slot}, ${value} is chosen.`);
+      if (values.length > 1)
+        this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.join(' and ')}.`;
+      return { slot, values };
+    });
+    const view: View = {
+      replicas,
+      chosen,
+      told: this.#told,
+      letters: this.#letters.map((letter) => ({ ...letter })),
+      clients: [...this.#clients],
+      stalled: [...this.#stalled.keys()],
+      showsHeartbeats: this.#showsHeartbeats,
+      verdict: this.#verdict,
+      steps: this.#steps.slice(-STEPS_MAX).map((step) => ({ ...step })),
+    };
+    this.views.push(view);
+    return view;
+  }
+}
+
+const STATES: Readonly<Record<string, string>> = {
+  leader: 'leads',
+  candidate: 'stands',
+  learner: 'has no vote',
+  down: 'down',
+};
+
+const linkOf = (a: number, b: number): string => `${Math.min(a, b)}.${Math.max(a, b)}`;
+
+/** How moves name a message. */
+export const nameOf = ({ type, from, to }: Letter): string => `${type}.${from}.${to}`;

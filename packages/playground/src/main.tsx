@@ -1,0 +1,214 @@
+/** The page of the playground. */
+import { DisksView, HelpBubble, Picture, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
+import { useSignal } from '@preact/signals';
+import { render } from 'preact';
+import { useEffect } from 'preact/hooks';
+import { EXERCISES } from './exercises.js';
+import type { View } from './game.js';
+import { type Run, SIZES } from './link.js';
+import { LettersView, ReplicasView, RingView } from './ring-view.js';
+import {
+  at,
+  begin,
+  move,
+  openLink,
+  openTrace,
+  playing,
+  problem,
+  type Shown,
+  shown,
+  trace,
+} from './session.js';
+
+const PACES = { slow: 2_400, steady: 1_200, quick: 300 };
+/** How many moves are told in words. */
+const TOLD = 4;
+
+function Page() {
+  const onSeed = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const form = event.target as HTMLFormElement;
+    location.hash = new URLSearchParams([...new FormData(form)] as string[][]).toString();
+  };
+  return (
+    <main class="learn">
+      <header class="title">
+        <h1>Break Paxos</h1>
+        <ThemeButton />
+        <p class="help">
+          These replicas run the code of kvd itself. They keep one log, and must never choose two values for a
+          slot of it. You are the network, and the power cut. The address of this page holds your run.
+        </p>
+      </header>
+      <div role="alert">{problem.value !== '' && <p class="problem">{problem}</p>}</div>
+      {trace.value === null ? (
+        shown.value !== null && <GameView {...shown.value} />
+      ) : (
+        <TraceView
+          key={trace.value.name}
+          trace={trace.value}
+          closes="Back to playing"
+          onClose={() => (trace.value = null)}
+        />
+      )}
+      <form class="actions" onSubmit={onSeed}>
+        <label>
+          A run of <code>kvd-sim</code>: seed <input name="seed" size={8} inputMode="numeric" required />
+        </label>
+        <label>
+          scenario <input name="scenario" size={14} placeholder="any" />
+        </label>
+        <button type="submit">Open</button>
+        <label>
+          or its trace file{' '}
+          <input type="file" onChange={({ currentTarget: { files } }) => files?.[0] && openTrace(files[0])} />
+        </label>
+      </form>
+      <HelpBubble />
+    </main>
+  );
+}
+
+function GameView({ run, game, correct }: Shown) {
+  const paceMs = useSignal(PACES.steady);
+  const view = game.views[at.value] as View;
+  const isAtEnd = at.value === run.moves.length;
+  useEffect(() => {
+    if (!playing.value) return undefined;
+    const timer = setTimeout(() => {
+      if (!isAtEnd) at.value += 1;
+      else if (view.verdict === null) move('next');
+      else playing.value = false;
+    }, paceMs.value);
+    return () => clearTimeout(timer);
+  }, [playing.value, view]);
+  const go = (to: number): void => {
+    playing.value = false;
+    if (isAtEnd && to > at.value) move('next');
+    else at.value = Math.max(0, to);
+  };
+  const beside = view.verdict === null ? undefined : correct?.views[at.value];
+  return (
+    <>
+      <Rules run={run} />
+      <PlayerButtons player={{ at, last: run.moves.length, playing, goesOn: true, go }} />
+      <div class="actions">
+        <button type="button" onClick={() => move('wait')}>
+          Let time pass
+        </button>
+        <button type="button" aria-pressed={view.showsHeartbeats} onClick={() => move('heartbeats')}>
+          {view.showsHeartbeats ? 'Hide' : 'Show'} heartbeats
+        </button>
+        <select
+          aria-label="Pace"
+          value={paceMs.value}
+          onChange={({ currentTarget }) => (paceMs.value = Number(currentTarget.value))}
+        >
+          {Object.entries(PACES).map(([name, ms]) => (
+            <option key={name} value={ms}>
+              {name}
+            </option>
+          ))}
+        </select>
+      </div>
+      <div class="columns">
+        <div class="learn">
+          <RingView view={view} />
+          <ReplicasView view={view} />
+          <LettersView view={view} />
+        </div>
+        <div class="learn">
+          <div class="moment" aria-live="polite">
+            {game.views
+              .slice(0, at.value + 1)
+              .slice(-TOLD)
+              .map((each) => (
+                <p key={game.views.indexOf(each)} class={each === view ? 'sentence' : 'why'}>
+                  {each.told.join(' ')}
+                </p>
+              ))}
+            {view.verdict !== null && (
+              <p class="problem">
+                <b>You broke it. {view.verdict}</b> {EXERCISES[run.broken]?.why}
+              </p>
+            )}
+          </div>
+          <DisksView now={view} before={game.views[at.value - 1]} />
+          {beside && <DisksView now={beside} before={view} title="The same moves with the rule" />}
+          <ul class="clients">
+            {view.clients.map((client, index) => (
+              <li key={index}>
+                {client}{' '}
+                {beside && beside.clients[index] !== client && <i>With the rule: {beside.clients[index]}</i>}
+              </li>
+            ))}
+          </ul>
+          <Picture ids={view.replicas.map(({ id }) => id)} steps={view.steps} />
+        </div>
+      </div>
+    </>
+  );
+}
+
+/** Chooses the size of the cluster and the rule that is switched off, and tells its exercise. */
+function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
+  const exercise = EXERCISES[broken];
+  const breakRule = (name: string): void =>
+    begin({ replicas: EXERCISES[name]?.replicas ?? replicas, broken: name, moves: [] });
+  return (
+    <section aria-label="Rules">
+      <div class="actions">
+        <select
+          aria-label="Size"
+          value={replicas}
+          onChange={({ currentTarget }) =>
+            begin({ replicas: Number(currentTarget.value), broken, moves: [] })
+          }
+        >
+          {SIZES.map((size) => (
+            <option key={size} value={size}>
+              {size} replicas
+            </option>
+          ))}
+        </select>
+        <select
+          aria-label="Break a rule"
+          value={broken}
+          onChange={({ currentTarget }) => breakRule(currentTarget.value)}
+        >
+          <option value="">Break a rule… (all hold now)</option>
+          {Object.entries(EXERCISES).map(([name, { rule }], index) => (
+            <option key={name} value={name}>
+              {index + 1}. {rule}
+            </option>
+          ))}
+        </select>
+        <button type="button" onClick={() => begin({ replicas, broken, moves: [] })}>
+          Begin again
+        </button>
+        {exercise && (
+          <button
+            type="button"
+            onClick={() =>
+              begin({ replicas: exercise.replicas, broken, moves: exercise.moves.split(' ') }, true)
+            }
+          >
+            Show me
+          </button>
+        )}
+      </div>
+      {exercise && (
+        <details key={broken} class="cuts-now">
+          <summary>
+            <b>Switched off.</b> {exercise.instead} <u>Hint</u>
+          </summary>
+          {exercise.hint}
+        </details>
+      )}
+    </section>
+  );
+}
+
+addEventListener('hashchange', openLink);
+openLink();
+render(<Page />, document.body);

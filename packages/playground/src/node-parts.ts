@@ -1,0 +1,36 @@
+/** The little of Node.js that the simulator uses, for browsers. The bundler puts this in its place. */
+import { sha256 } from '@noble/hashes/sha2';
+import { Buffer } from 'buffer/index.js';
+import checksums from 'crc-32';
+
+export { Buffer };
+
+export const crc32 = (data: Uint8Array | string, before = 0): number =>
+  checksums.buf(typeof data === 'string' ? Buffer.from(data) : data, before) >>> 0;
+export const isUtf8 = (bytes: Uint8Array): boolean =>
+  Buffer.from(Buffer.from(bytes).toString()).equals(Buffer.from(bytes));
+export const randomBytes = (length: number): Buffer =>
+  Buffer.from(crypto.getRandomValues(new Uint8Array(length)));
+export const isDate = (value: unknown): boolean => value instanceof Date;
+export const isUint8Array = (value: unknown): boolean => value instanceof Uint8Array;
+
+/** Always SHA-256. */
+export function createHash(): object {
+  const hash = sha256.create();
+  return {
+    update(data: Uint8Array | string) {
+      hash.update(data);
+      return this;
+    },
+    digest: (encoding?: string) =>
+      encoding ? Buffer.from(hash.digest()).toString(encoding) : Buffer.from(hash.digest()),
+  };
+}
+
+/** A timer would take 4 ms. */
+export function setImmediate(task: () => void): void {
+  const { port1, port2 } = new MessageChannel();
+  port1.addEventListener('message', task);
+  port1.start();
+  port2.postMessage(null);
+}

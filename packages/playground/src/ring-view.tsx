@@ -1,0 +1,182 @@
+/** The replicas in a ring with the messages between them, and buttons for what can be done to each. */
+import { nameOf, type View } from './game.js';
+import type { Letter } from './messages.js';
+import { move } from './session.js';
+
+const RADIUS = 125;
+
+/** The move that does this to just that message. */
+function moveOf(verb: string, letter: Letter, { letters }: View): string {
+  const skipped = letters.filter((each) => nameOf(each) === nameOf(letter)).indexOf(letter);
+  return `${verb}.${nameOf(letter)}${skipped > 0 ? `.${skipped}` : ''}`;
+}
+
+function MoveButton({
+  name,
+  label,
+  of,
+}: {
+  readonly name: string;
+  readonly label: string;
+  readonly of: string;
+}) {
+  return (
+    <button type="button" aria-label={`${label}: ${of}`} onClick={() => move(name)}>
+      {label}
+    </button>
+  );
+}
+
+/** For mouse and finger: a message passes, a link is cut or mended. The lists beside it do the same. */
+export function RingView({ view }: { readonly view: View }) {
+  const { replicas, letters } = view;
+  const place = (id: number): readonly [number, number] => {
+    const angle = (2 * Math.PI * (id - 1)) / replicas.length;
+    return [RADIUS * Math.sin(angle), -RADIUS * Math.cos(angle)];
+  };
+  /** A message waits on its own side of the link, behind older ones. */
+  const wayOf = (letter: Letter): Record<string, string> => {
+    const [[x, y], [toX, toY]] = [place(letter.from), place(letter.to)];
+    const [dx, dy] = [toX - x, toY - y];
+    const length = Math.hypot(dx, dy);
+    const ahead = letters.filter(
+      ({ from, to, id }) => from === letter.from && to === letter.to && id < letter.id,
+    ).length;
+    const [along, aside] = [Math.max(0.25, 1 - (46 + 20 * ahead) / length), 11 / length];
+    return {
+      '--from': `${x}px ${y}px`,
+      translate: `${x + along * dx - aside * dy}px ${y + along * dy + aside * dx}px`,
+    };
+  };
+  return (
+    <svg class="ring" viewBox="-170 -165 340 330" aria-hidden="true">
+      {replicas.flatMap(({ id, cutFrom }) =>
+        replicas.slice(id).map((other) => (
+          <g
+            key={`${id}.${other.id}`}
+            class={cutFrom.includes(other.id) ? 'link cut' : 'link'}
+            onClick={() => move(`cut.${id}.${other.id}`)}
+          >
+            <path d={`M${place(id).join()} ${place(other.id).join()}`} />
+            <path class="grip" d={`M${place(id).join()} ${place(other.id).join()}`} />
+          </g>
+        )),
+      )}
+      {replicas.map(({ id, state, promised }) => (
+        <g key={id} class={`replica ${state}`} transform={`translate(${place(id).join()})`}>
+          <circle r="30" />
+          <text class="number" y="-1">
+            {id}
+          </text>
+          <text y="15">{state === 'follows' ? promised : state.replace(/^(is|has) /, '')}</text>
+        </g>
+      ))}
+      {letters.map((letter) => (
+        <g
+          key={letter.id}
+          class={`letter ${letter.type} ${letter.isHeld ? 'held' : ''}`}
+          style={wayOf(letter)}
+          onClick={() => move(moveOf('pass', letter, view))}
+        >
+          <title>{letter.says}</title>
+          <circle r="10" />
+          <text y="4">{MARKS[letter.type] ?? '·'}</text>
+        </g>
+      ))}
+    </svg>
+  );
+}
+
+/** The names that "Paxos Made Simple" has made known. */
+const MARKS: Readonly<Record<string, string>> = {
+  prepare: '1a',
+  promise: '1b',
+  accept: '2a',
+  accepted: '2b',
+  nack: 'no',
+  notice: '✓',
+};
+
+export function LettersView({ view }: { readonly view: View }) {
+  return (
+    <section aria-label="Messages">
+      <h2>On their way</h2>
+      {view.letters.length === 0 && <p class="help">No message is on its way.</p>}
+      <ol class="rows">
+        {view.letters.map((letter) => {
+          const { id, from, to, type, says, isHeld } = letter;
+          const verbs = {
+            pass: 'Let through',
+            drop: 'Drop',
+            double: 'Double',
+            hold: isHeld ? 'Let go' : 'Hold',
+          };
+          return (
+            <li key={id}>
+              <p>
+                <b>
+                  {from} → {to} {type}
+                </b>{' '}
+                {says}
+              </p>
+              {Object.entries(verbs).map(([verb, label]) => (
+                <MoveButton
+                  key={verb}
+                  name={moveOf(verb, letter, view)}
+                  label={label}
+                  of={`${type} from ${from} to ${to}`}
+                />
+              ))}
+            </li>
+          );
+        })}
+      </ol>
+    </section>
+  );
+}
+
+export function ReplicasView({ view: { replicas, stalled } }: { readonly view: View }) {
+  return (
+    <section aria-label="Replicas">
+      <h2>Do something at a replica</h2>
+      <ol class="rows">
+        {replicas.map(({ id, state, cutFrom }) => {
+          const of = `replica ${id}`;
+          const button = ([verb, label]: readonly [string, string]) => (
+            <MoveButton key={verb} name={`${verb}.${id}`} label={label} of={of} />
+          );
+          const rare = {
+            pause: state === 'is paused' ? 'Go on' : 'Pause',
+            stall: stalled.includes(id) ? 'Free disk' : 'Stall disk',
+            wipe: 'Wipe disk',
+          };
+          return (
+            <li key={id}>
+              <b>{id}</b>
+              {Object.entries(
+                state === 'down'
+                  ? { start: 'Start' }
+                  : { put: 'Put', get: 'Get', stand: 'Stand', kill: 'Kill' },
+              ).map(button)}
+              <details>
+                <summary aria-label={`More: ${of}`}>More</summary>
+                {Object.entries(rare).map(button)}
+                {replicas.map(
+                  (other) =>
+                    other.id !== id && (
+                      <MoveButton
+                        key={other.id}
+                        name={`cut.${id}.${other.id}`}
+                        label={`${cutFrom.includes(other.id) ? 'Mend' : 'Cut'} link to ${other.id}`}
+                        of={of}
+                      />
+                    ),
+                )}
+              </details>
+            </li>
+          );
+        })}
+      </ol>
+    </section>
+  );
+}

@@ -1,0 +1,66 @@
+/** The playground without a browser: its exercises, and that honest replicas cannot be broken. */
+import { test } from 'tap';
+import { Random } from '../../sim/src/run/random.js';
+import { EXERCISES } from '../src/exercises.js';
+import { nameOf, type View } from '../src/game.js';
+import { played } from '../src/link.js';
+
+for (const [broken, exercise] of Object.entries(EXERCISES)) {
+  test(`${broken}: "show me" breaks it, with no move to spare, and only without the rule`, async (t) => {
+    const run = { replicas: exercise.replicas, broken, moves: exercise.moves.split(' ') };
+    const { views } = await played(run);
+    t.same(views.map(({ verdict }) => verdict !== null).indexOf(true), run.moves.length);
+    for (const [index, move] of run.moves.entries()) {
+      const shorter = await played({ ...run, moves: run.moves.toSpliced(index, 1) });
+      t.equal(shorter.views.at(-1)?.verdict, null, `without ${move}`);
+    }
+    const correct = await played({ ...run, broken: '' });
+    t.same([correct.views.at(-1)?.verdict, correct.world.violation], [null, null]);
+  });
+}
+
+test('whatever a player does, all rules hold, and the same moves give the same run', async (t) => {
+  for (const seed of [1, 2, 3, 4, 5, 6]) {
+    const random = new Random(seed, 'player');
+    const replicas = [3, 5, 7][seed % 3] ?? 3;
+    const game = await played({ replicas, broken: '', moves: [] });
+    t.equal(game.views[0]?.replicas[0]?.state, 'leads');
+    const moves: string[] = [];
+    while (moves.length < 150) {
+      const { letters } = game.views.at(-1) as View;
+      const [a, b] = [0, 1].map(() => Math.floor(random.between(1, replicas + 1)));
+      const atReplica = random.pick(
+        'put put put get stand start start start kill pause stall wipe'.split(' '),
+      );
+      const move =
+        letters.length > 0 && random.chance(0.7)
+          ? `${random.pick(['pass', 'pass', 'pass', 'pass', 'drop', 'double'])}.${nameOf(random.pick(letters))}`
+          : random.pick([
+              `${atReplica}.${a}`,
+              `${atReplica}.${a}`,
+              `${atReplica}.${a}`,
+              `cut.${a}.${b}`,
+              'wait',
+            ]);
+      moves.push(move);
+      await game.play(move);
+    }
+    t.same(
+      [game.views.at(-1)?.verdict, game.world.violation?.message],
+      [null, undefined],
+      `seed ${seed}: ${moves.join('+')}`,
+    );
+    const again = await played({ replicas, broken: '', moves });
+    t.equal(again.world.journal.digest, game.world.journal.digest, `seed ${seed}`);
+  }
+});
+
+test('a move that is not possible says so', async (t) => {
+  const { views } = await played({
+    replicas: 3,
+    broken: '',
+    moves: ['pass.accept.1.2', 'put.9', 'start.1', 'fly'],
+  });
+  for (const { told } of views.slice(1)) t.match(told, [/is not possible here/]);
+  await t.rejects(played({ replicas: 3, broken: 'gravity', moves: [] }), /no rule 'gravity'/);
+});

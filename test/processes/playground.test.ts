@@ -1,0 +1,133 @@
+/** The playground in Chromium: as files without a server, and from the console of a replica. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { planOf, simulate } from '@kvd/sim';
+import type { Page } from 'playwright-core';
+import t from 'tap';
+import { NO_BROWSER } from '../support/browser.js';
+import { root, runProgram, startCluster } from '../support/cluster.js';
+import { complaints, openBrowser, openConsole } from '../support/console.js';
+
+const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
+const FAULTS = `axe.run().then(({ violations }) => violations.map(({ id, nodes }) => id + ': ' + nodes.map(({ target }) => target).join()))`;
+
+async function after(page: Page, steps: number): Promise<unknown> {
+  await page.waitForFunction(`window.playground?.steps === ${steps}`);
+  return page.evaluate('window.playground');
+}
+
+t.test('the playground', { skip: NO_BROWSER }, async (t) => {
+  t.equal((await runProgram(path.join(root, 'scripts/playground.mjs'), [])).code, 0);
+  const address = pathToFileURL(path.join(root, 'dist/playground/index.html')).href;
+  const browser = await openBrowser(t);
+  const open = async (url: string): Promise<Page> => {
+    const opened = await browser.newPage();
+    opened.on('pageerror', (error) => complaints.push(error.message));
+    await opened.goto(url);
+    return opened;
+  };
+  const page = await open(address);
+  const twice = { broken: 'lowest-ballot', chosen: [{ slot: 1 }, { slot: 2, values: ['empty', 'blue'] }] };
+
+  await t.test('an exercise is solved by hand, and a step back undoes it', async (t) => {
+    t.match(await after(page, 0), { broken: null, chosen: [{ slot: 1, values: ['members'] }] });
+    await page.getByRole('combobox', { name: 'Break a rule' }).selectOption('lowest-ballot');
+    await page.getByText('Switched off.').waitFor();
+    const pass = (type: string, from: number, to: number): string =>
+      `Let through: ${type} from ${from} to ${to}`;
+    const buttons = [
+      ...[
+        'Put: replica 1',
+        'Stand: replica 2',
+        pass('prepare', 2, 3),
+        pass('promise', 3, 2),
+        pass('accept', 2, 3),
+      ],
+      ...['Stand: replica 3', pass('prepare', 3, 1), pass('promise', 1, 3), pass('accept', 3, 1)],
+    ];
+    for (const name of buttons) await page.getByRole('button', { name, exact: true }).press('Enter');
+    t.match(await after(page, 9), twice);
+    await page.getByText('Two values are chosen in slot 2').waitFor();
+    t.notMatch(await page.getByRole('region', { name: 'The same moves with the rule' }).innerText(), /twice/);
+    await page.getByRole('button', { name: 'back' }).click();
+    t.match(await after(page, 8), { verdict: null });
+    await page.getByRole('button', { name: 'next' }).click();
+    t.match(await after(page, 9), twice);
+  });
+
+  await t.test('its link shows the same run elsewhere, or says that it does not', async (t) => {
+    const other = await open(page.url());
+    t.same(await after(other, 9), await after(page, 9));
+    t.equal(await other.getByRole('alert').innerText(), '');
+    await other.goto(page.url().replace(/version=.*/, 'version=0.1.0&outcome=1'));
+    await other
+      .getByRole('alert')
+      .getByText(/ends differently.* kvd 0\.1\.0/)
+      .waitFor();
+    await other.goto(`${address}#replicas=4`);
+    await other.getByRole('alert').getByText('there can be 3, 5, 7 replicas').waitFor();
+    await other.close();
+  });
+
+  await t.test('its picture is saved as SVG', async (t) => {
+    const [download] = await Promise.all([
+      page.waitForEvent('download'),
+      page.getByText('Save as SVG').click(),
+    ]);
+    t.match(readFileSync(await download.path(), 'utf8'), /^<svg xmlns=.*replica 3.*accept 2 at 3\.3/s);
+  });
+
+  await t.test('it is for everybody, on a phone and a desk, light and dark', async (t) => {
+    await page.evaluate(AXE);
+    for (const [colorScheme, width] of [
+      ['light', 375],
+      ['dark', 1280],
+    ] as const) {
+      await page.emulateMedia({ colorScheme });
+      await page.setViewportSize({ width, height: 800 });
+      t.same(await page.evaluate(FAULTS), [], colorScheme);
+      t.equal(await page.evaluate('document.documentElement.scrollWidth'), width);
+    }
+  });
+
+  await t.test('"show me" plays the way there', async (t) => {
+    await page.getByRole('combobox', { name: 'Break a rule' }).selectOption('small-quorum-odd');
+    await after(page, 0);
+    await page.getByRole('combobox', { name: 'Pace' }).selectOption({ label: 'quick' });
+    await page.getByRole('button', { name: 'Show me' }).click();
+    t.match(await after(page, 4), { verdict: /^Two values/ });
+  });
+
+  await t.test('a seed gives the run that kvd-sim makes, and its trace file opens, too', async () => {
+    const { recording = [] } = await simulate(planOf(7, 3, null), { records: true });
+    await page.goto(`${address}#seed=7&replicas=3`);
+    const length = page.getByText(`0 of ${recording.length - 1}`, { exact: true });
+    await length.waitFor();
+    await page.getByRole('button', { name: 'Back to playing' }).click();
+    const file = path.join(t.testdir({}), 'trace.jsonl');
+    writeFileSync(file, recording.map((line) => JSON.stringify(line)).join('\n'));
+    await page.getByLabel('its trace file').setInputFiles(file);
+    await length.waitFor();
+  });
+
+  await t.test('the console draws what its cluster did, and leads to the playground', async (t) => {
+    const cluster = await startCluster({ replicas: 3 });
+    t.teardown(() => cluster.close());
+    await cluster.leader();
+    const live = await openConsole(browser, Number(cluster.address(1).split(':')[1]), '#/protocol');
+    await live.getByRole('button', { name: 'Put something and follow it' }).click();
+    await live.getByText('A picture of the latest steps').click();
+    await live
+      .locator('.picture')
+      .getByText(/^accept \d+ at/)
+      .first()
+      .waitFor();
+    await live.evaluate("location.hash = '#/learn'");
+    await live.getByRole('link', { name: 'playground' }).click();
+    await live.getByRole('button', { name: 'Put: replica 2' }).click();
+    await live.getByText('Accept blue in slot 2').first().waitFor();
+  });
+  t.same(complaints, []);
+});
