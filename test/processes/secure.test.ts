@@ -1,7 +1,7 @@
 /** TLS and tokens together: as the manual's recipe sets them up, and in a local cluster with --secure. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync, symlinkSync } from 'node:fs';
+import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { connect } from '@kvd/client';
 import { type Test, test } from 'tap';
@@ -40,20 +40,21 @@ test('the recipe for three machines works as written', {
   const directory = t.testdir({});
   symlinkSync(path.join(root, 'bin'), path.join(directory, 'bin'));
   const [port = 0] = await freePorts(1);
-  const page = readFileSync(path.join(root, 'docs', 'SECURITY.md'), 'utf8');
-  const blocks = [...page.matchAll(/^```sh\n([^]*?)^```$/gm)].map(([, block = '']) =>
-    block.replaceAll('10.0.0.', '127.0.0.').replaceAll(':15000', `:${port}`),
+  const page = readFileSync(path.join(root, 'docs', 'PRODUCTION.md'), 'utf8');
+  const blocks = [...page.matchAll(/^```(?:sh|json)\n([^]*?)^```$/gm)].map(([, block = '']) =>
+    block.replaceAll('10.0.0.', '127.0.0.').replaceAll(':15000', `:${port}`).replace(/^kvctl/gm, 'bin/kvctl'),
   );
-  const [certificates = '', replica = '', use = ''] = blocks;
+  const [certificates = '', configuration = '', use = ''] = blocks;
   t.equal(blocks.length, 3);
   await run(t, certificates, directory);
   await Promise.all(
     [1, 2, 3].map((id) => {
-      const own = replica
-        .replace('--id 1', `--id ${id}`)
-        .replace('/var/lib/kvd', `data-${id}`)
-        .replaceAll(/tls\/127\.0\.0\.1\./g, `tls/127.0.0.${id}.`);
-      return startReplica(t, own.trim(), directory);
+      const own = configuration
+        .replace('"id": 1', `"id": ${id}`)
+        .replaceAll('/etc/kvd/127.0.0.1.', `/etc/kvd/127.0.0.${id}.`)
+        .replaceAll('/etc/kvd', path.join(directory, 'tls'));
+      writeFileSync(path.join(directory, `kvd-${id}.json`), own);
+      return startReplica(t, `bin/kvd --config kvd-${id}.json --data data-${id}`, directory);
     }),
   );
   t.match(await run(t, use, directory), /revision 1[^]*app/);

@@ -13,7 +13,8 @@ export interface ShownProgram {
 
 /** What the programs of some pages print. The others only have to end well. */
 const PRINTS: Readonly<Record<string, RegExp>> = {
-  'README.md': /^\d+ true\n(trial\/\S+ \d+\n){3}$/,
+  'README.md': /^hello, ann\n$/,
+  'TUTORIAL.md': /^open\nnow closed\nmine\nbaked bread\nstill here\n$/,
   'BUILDING.md': /^blue \d+\nconfig\/colour green\n[^]*true 10\.0\.0\.1\n1\n7 3\n$/,
   'CLIENT.md': /^1\nput config\/colour blue \d+ /,
   'JOBS.md':

@@ -25,7 +25,7 @@ const OUTCOMES = {
   answered: [EXIT.done, 'it was done, and its client got the answer, which is no longer kept'],
   forgotten: [
     EXIT.unknown,
-    'its session is gone; nobody knows whether it was done, and it will not be done later',
+    'its session is gone; it will not be done later, and kvctl log shows whether it was',
   ],
 } as const;
 
