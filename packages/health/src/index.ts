@@ -1,3 +1,3 @@
 export { findings } from './findings.js';
-export { mebibytes } from './replica-findings.js';
+export { historySentence, mebibytes } from './replica-findings.js';
 export type { Finding, Health, ReplicaHealth, Severity } from './health.js';

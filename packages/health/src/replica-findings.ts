@@ -169,11 +169,26 @@ function judgeClock({ id, status }: ReplicaHealth): Finding[] {
   return [warning(id, sentence)];
 }
 
+/** Says how far back one can go, by the status of a replica. Empty if it does not tell. */
+export function historySentence(status: ReplicaHealth['status']): string {
+  if (status['compactRevision'] === undefined) return '';
+  const gone = numberIn(status, 'compactRevision');
+  const history = fieldsIn(status, 'history');
+  const [ms, ofPrograms] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
+  const age = ms > 0 ? `, ${duration(ms)} or more ago` : '';
+  const programs =
+    ofPrograms > gone
+      ? ` That of kvd/, and of all keys at once, goes back to revision ${ofPrograms + 1}.`
+      : '';
+  return `The history goes back to ${gone === 0 ? 'the first revision' : `revision ${gone + 1}${age}`}.${programs}`;
+}
+
 function duration(ms: number): string {
   const seconds = Math.round(ms / 1000);
   if (seconds < 120) return `${seconds} s`;
   const minutes = Math.round(seconds / 60);
-  return minutes < 120 ? `${minutes} minutes` : `${Math.round(minutes / 60)} hours`;
+  if (minutes < 120) return `${minutes} minutes`;
+  return minutes < 2_880 ? `${Math.round(minutes / 60)} hours` : `${Math.round(minutes / 1_440)} days`;
 }
 
 function* judgeTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<Finding> {
@@ -185,7 +200,7 @@ function* judgeTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<F
     if (days < EXPIRY_WARNING_DAYS)
       yield (days < EXPIRY_ALARM_DAYS ? alarm : warning)(
         id,
-        `The ${name} of replica ${id} ${days < 0 ? 'has expired' : `expires in ${days} days`}.`,
+        `The ${name} of replica ${id} ${days < 0 ? 'has expired' : `expires in ${days} ${days === 1 ? 'day' : 'days'}`}.`,
         RENEW,
       );
   }

@@ -38,6 +38,12 @@ export interface ReplicaReport {
   readonly status: JsonFields;
 }
 
+/** The status of the leader, or else of any replica. Empty when none answers. */
+export async function anyStatus({ endpoints, timeoutMs, tls }: Reach): Promise<ReplicaReport['status']> {
+  const reports = (await askReplicas(endpoints, timeoutMs, 100, tls)).filter(({ reachable }) => reachable);
+  return (reports.find(({ status }) => status.role === 'leader') ?? reports[0])?.status ?? {};
+}
+
 /**
  * Returns a report for every replica, sorted by id. Each may take `timeoutMs`. Once one has answered, the
  * others have `stragglersMs` left, so that a silent replica does not delay the answer of the rest.

@@ -7,7 +7,7 @@ import type { Tally } from '../src/metrics/request-meter.js';
 const WELL: Plight = { leader: 1, why: '', silent: [], hasFullDisk: false, hasSlowDisk: false };
 
 test('a replica remembers its requests of an hour, and its disk for longer', async (t) => {
-  const tally = { changes: 0, reads: 0, boundsMs: [1, 10], times: [0, 0, 0] };
+  const tally = { changes: 0, reads: 0, failed: 0, boundsMs: [1, 10], times: [0, 0, 0] };
   let nowMs = 1_800_000_000_000;
   let freeBytes = 100;
   const read = (): Tally => ({ ...tally, times: [...tally.times] });

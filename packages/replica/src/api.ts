@@ -19,7 +19,7 @@ import type {
   WatchMessage,
   WatchRequest,
 } from '@kvd/protocol';
-import type { HistoryBounds } from './leadership/retention.js';
+import type { HistoryBounds, HistoryKept } from './leadership/retention.js';
 import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
 
 /** The roles of a replica that can be killed and rebuilt on their own (chaos). */
@@ -164,6 +164,7 @@ export interface ReplicaStatus {
   readonly watches: number;
   /** The history through this revision is compacted. Reads below it are refused. */
   readonly compactRevision: Revision;
+  readonly history?: HistoryKept;
   /** Absent: the replica does not copy the state of another one. */
   readonly copying?: { readonly from: ReplicaId; readonly bytes: number; readonly ms: number };
   /** The slot of the latest configuration that the replica knows; 0: it knows none. */

@@ -1,6 +1,7 @@
 /** Describes a replica for GET /v1/status, with the reason if it is not an ordinary voter. */
 import type { Configuration } from '@kvd/paxos';
 import type { ReplicaStatus } from './api.js';
+import { describeHistory } from './leadership/retention.js';
 import type { Parts } from './parts.js';
 
 export function describeStatus(replica: Parts): ReplicaStatus {
@@ -31,6 +32,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
     pendingRequests: replica.requests.unanswered,
     watches: replica.watches.size,
     compactRevision: state.compactRevision,
+    history: describeHistory(state, options.history),
     ...(copying !== null && { copying }),
     configurationSlot: node.history.latest?.slot ?? 0,
     level: replica.levels.present,

@@ -17,6 +17,7 @@ const UNTRUE_WITH: Readonly<Record<string, string>> = {
   minority: 'small-quorum-odd',
   duel: 'accept-below-promise',
   'half-accepted': 'promise-hides-entries',
+  'highest-ballot': 'lowest-ballot',
   'lost-promise': 'forgotten-promise',
   'lost-disk': 'wiped-vote',
 };
@@ -37,6 +38,13 @@ for (const lesson of LESSONS) {
       'if the protocol or the lesson was changed on purpose: node scripts/lessons.mjs',
     );
     t.ok(told.moments.length >= 5 && told.moments.length <= 12, `${told.moments.length} moments`);
+    for (const { question } of told.moments)
+      if (question !== null)
+        t.same(
+          question.fails.map(Boolean),
+          question.answers.map((_, i) => i !== question.right),
+          'it says why answers fail',
+        );
     t.ok(
       told.moments.some(({ question }) => question !== null),
       'it asks something',

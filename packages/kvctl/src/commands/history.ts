@@ -3,6 +3,7 @@
  * `outcome` tells what became of an operation. `compact` sets how much history is kept.
  */
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
+import { historySentence } from '@kvd/health';
 import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
 import { ASKS, ASKS_KEYS, READS_KEYS } from '../cli/define/globals.js';
 import { at, flag, HOUR_MS, HOURS_MAX, maybe, number, text } from '../cli/option-kinds.js';
@@ -13,7 +14,7 @@ import { type Change, type SlotLine, storyOf } from '../explain/slot-story.js';
 import { objectsIn } from '../http.js';
 import { percent } from '../io/bytes.js';
 import { entryFields, eventFields, eventText, noteFields, noteText, outcomeFields } from '../io/entries.js';
-import { askCluster } from '../replicas.js';
+import { anyStatus, askCluster } from '../replicas.js';
 import { RESTORE } from './restore.js';
 
 /** `log --last` holds this many revisions in memory. */
@@ -52,16 +53,19 @@ export const HISTORY: Rows = {
         // It begins after the last revision before that time.
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
         const asked = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
+        let isEmpty = true;
         for await (const done of last === undefined
           ? client.history(asked)
           : await lastOf(client, asked, last)) {
           const { revision, events } = done;
+          isEmpty = false;
           const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
           await context.out.result(
             { revision, ...noteFields(done), events: events.map(eventFields) },
             `${revision}\t${noteText(done)}${lines}`,
           );
         }
+        if (isEmpty) await tellHowFar(context);
       });
     },
   }),
@@ -237,6 +241,7 @@ async function blamePresent(context: Context, client: KvdClient, key: Uint8Array
     if (!isCompacted(error)) throw error;
   }
   context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so nobody knows who did it`);
+  await tellHowFar(context);
   return EXIT.negative;
 }
 
@@ -251,7 +256,14 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
   }
   if (isKnown) return EXIT.done;
   context.out.note(`kvctl: the history has nothing about ${context.shown(key)}`);
+  await tellHowFar(context);
   return EXIT.negative;
+}
+
+/** Nothing was found. If that may be because it is forgotten, this says how far back the history goes. */
+async function tellHowFar(context: Context): Promise<void> {
+  const sentence = historySentence(await anyStatus(context));
+  if (/\d/.test(sentence)) context.out.note(`kvctl: ${sentence}`);
 }
 
 function tellBlame(

@@ -9,6 +9,7 @@ import { EXIT, type ExitCode, reasonOf, usage } from '../errors.js';
 import { counted } from '../io/bytes.js';
 import { checkInput } from '../io/input.js';
 import { stopwatch, withProgress } from '../io/progress.js';
+import { anyStatus } from '../replicas.js';
 
 /** The options for loading a file, and those for --from. */
 const OF_FILE = ['format', 'under', 'lease', 'fromLine'] as const;
@@ -98,6 +99,30 @@ export const LOAD: Rows = {
   }),
 };
 
+/** Each key of a load is a revision. About so many bytes of a file are one key, at least. */
+const KEY_BYTES_MIN = 20;
+/** A smaller file does no harm worth a question to the cluster. */
+const LARGE_BYTES = 256 * 1024;
+
+/** Says beforehand when a file of this size may push older changes out of the history. */
+async function warnOfHistory(context: Context, length: number): Promise<void> {
+  if (length < LARGE_BYTES) return;
+  const { history = {} } = await anyStatus(context);
+  const { bytes = 0, bytesMax = 0, keepRevisions = 0 } = history as Record<string, number>;
+  const isTooMuch =
+    bytesMax > 0
+      ? bytes + 2 * length > bytesMax
+      : keepRevisions > 0 && length / KEY_BYTES_MIN > keepRevisions;
+  const kept =
+    bytesMax > 0
+      ? `${bytesMax / 2 ** 20} MiB (kvd --history-mib)`
+      : `${keepRevisions} revisions (kvctl compact)`;
+  if (isTooMuch)
+    context.out.note(
+      `kvctl: the history keeps ${kept}, so this load may push out older changes, which then cannot be undone`,
+    );
+}
+
 async function load(
   context: Context,
   file: string,
@@ -109,6 +134,7 @@ async function load(
   await checkInput(file);
   const took = stopwatch();
   const length = file === '-' ? 0 : statSync(file).size;
+  await warnOfHistory(context, length);
   const { FileLoad } = await import('../load/file-load.js');
   const loading = new FileLoad(file, defined({ format, under, lease, fromLine, encoding, note, stop }));
   let read = 0;

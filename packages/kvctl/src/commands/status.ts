@@ -1,6 +1,6 @@
 /** `kvctl status`: shows a line for each replica, and how far it is behind. */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { findings, mebibytes } from '@kvd/health';
+import { findings, historySentence, mebibytes } from '@kvd/health';
 import { askProcesses, type Processes, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
@@ -19,7 +19,15 @@ import {
 import { unlessAborted } from '../stop.js';
 
 /** Fields that a replica tells only when they matter. */
-const SOMETIMES = ['roomLeftBytes', 'twins', 'clockOffsetMs', 'copying', 'tls', 'repairs'] as const;
+const SOMETIMES = [
+  'roomLeftBytes',
+  'twins',
+  'clockOffsetMs',
+  'copying',
+  'tls',
+  'repairs',
+  'history',
+] as const;
 /** All other JSON fields, in this order. They are null for a replica that cannot be reached. */
 const FIELDS = [
   'role',
@@ -100,9 +108,10 @@ async function showCluster(
   const notes =
     leader === undefined ? NO_NOTES : await unlessAborted(askNotes(leader.address, timeoutMs, tls), signal);
   const processes = await unlessAborted(askProcesses(reports, timeoutMs, tls), signal);
+  const past = historySentence(leader?.status ?? {});
   if (out.format === 'text')
     await out.write(
-      `${statusText(reports, notes, out.columns)}\n${versionText(reports)}${findingsText(reports, notes, Date.now(), processes)}${expiryText(reports)}`,
+      `${statusText(reports, notes, out.columns)}\n${versionText(reports)}${past && `${past}\n`}${findingsText(reports, notes, Date.now(), processes)}${expiryText(reports)}`,
     );
   else for (const report of reports) await out.result(statusLine(report, reports, notes));
 }

@@ -3,6 +3,7 @@
  * pages have the revision of the first one (Kvd-Revision), so the client sees one state, unless that revision
  * is compacted meanwhile.
  */
+import { isUtf8 } from 'node:buffer';
 import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
 import { asBuffer, PLAIN_SCAN } from '@kvd/store';
 import type { Call } from './call.js';
@@ -122,10 +123,19 @@ interface Asked {
 }
 
 export async function folders(call: Call): Promise<void> {
-  const query = call.query('prefix', 'delimiter', 'from', 'to', 'limit', 'revision', 'consistency');
+  const query = call.query(
+    'prefix',
+    'delimiter',
+    'details',
+    'from',
+    'to',
+    'limit',
+    'revision',
+    'consistency',
+  );
   const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
   if (delimiter.length === 0) throw bad('the delimiter is empty');
-  const scan = scanOf(call, { ...askedIn(query), limit: PAGE_MIN, keysOnly: true });
+  const scan = scanOf(call, { ...askedIn(query), limit: PAGE_MIN, keysOnly: !query.flag('details') });
   const limit = query.limit() || Number.POSITIVE_INFINITY;
   const asked = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
   const page = await call.read('page', scan);
@@ -156,7 +166,8 @@ async function* folderLines(
       left -= 1;
       found += 1;
       const folder = folderOf(entry, start, delimiter);
-      if (folder === null) lines.push(entryJson(entry, true));
+      if (folder === null)
+        lines.push({ ...entryJson(entry, true), ...(!scan.keysOnly && detailsOf(entry.value)) });
       else {
         lines.push(bytesField('folder', folder));
         after = prefixEnd(folder);
@@ -185,4 +196,11 @@ function isBeyond(after: Uint8Array, { to }: ScanRequest): boolean {
 function folderOf({ key }: Entry, start: number, delimiter: Buffer): Uint8Array | null {
   const at = asBuffer(key).indexOf(delimiter, start);
   return at < 0 ? null : key.subarray(0, at + delimiter.length);
+}
+
+/** The size of a value, and what it looks like. */
+function detailsOf(value: Uint8Array): object {
+  const isText = isUtf8(value) && !value.includes(0);
+  const isJson = /^\s*(\{\s*["}]|\[)/.test(asBuffer(value).toString('utf8', 0, 64));
+  return { valueBytes: value.length, kind: !isText ? 'bytes' : isJson ? 'json' : 'text' };
 }

@@ -1,7 +1,7 @@
 /** Tells what all replicas remember of the last hour: their requests, their disks, and what went wrong. */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Clock } from '../clock.js';
-import { Hour, type HourJson, type HourSources } from '../metrics/hour.js';
+import { Hour, type HourJson, type HourRow, type HourSources, ROWS } from '../metrics/hour.js';
 import { Inquiry } from './inquiry.js';
 import type { Leadership } from './work-recorder.js';
 
@@ -17,6 +17,8 @@ interface Told extends HourJson {
 }
 
 const TOPICS = { asked: 'hour-asked', told: 'hour-told' };
+/** Each replica tells the others its rows, so that they outlive it. */
+const ROW_TOPIC = 'hour-row';
 const LOOK_MS = 1_000;
 /** For this long everybody gets the same answer, since each new one costs all replicas some work. */
 const FRESH_MS = 2_000;
@@ -30,6 +32,7 @@ export class PastHour {
   readonly #hour: Hour;
   readonly #problems: PastProblems;
   readonly #others: Inquiry<object, Told>;
+  readonly #rowsOfOthers = new Map<number, readonly HourRow[]>();
   #sinceMs = 0;
   #told: { readonly atMs: number; readonly answer: Promise<object> } | null = null;
   #slowLooks = 0;
@@ -67,11 +70,16 @@ export class PastHour {
       },
       nowMs(),
     );
-    this.#hour.look();
+    const row = this.#hour.look() ? this.#hour.json.rows.at(-1) : undefined;
+    if (row === undefined || row.changes + row.reads === 0) return;
+    for (const { id, connected } of status.members)
+      if (connected && id !== status.id) replica.tellOwner(id, ROW_TOPIC, Buffer.from(JSON.stringify(row)));
   }
 
   onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    this.#others.onOwnerMessage(from, topic, body);
+    if (topic !== ROW_TOPIC) return this.#others.onOwnerMessage(from, topic, body);
+    const row = JSON.parse(Buffer.from(body).toString()) as HourRow;
+    this.#rowsOfOthers.set(from, [...(this.#rowsOfOthers.get(from) ?? []), row].slice(-ROWS));
   }
 
   /** The answer of GET /v1/hour. Replicas that do not answer soon are missing. */
@@ -85,7 +93,11 @@ export class PastHour {
   async #ask(): Promise<object> {
     const all = new Map(await this.#others.ask({}));
     all.set(this.#sources.replica.status().id, this.#own);
-    return { replicas: [...all].sort(([a], [b]) => a - b).map(([id, told]) => ({ ...told, id })) };
+    // What a replica answered before it died or was started again.
+    const lostRows = [...this.#rowsOfOthers].flatMap(([id, rows]) =>
+      rows.filter(({ at }) => at < (all.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
+    );
+    return { lostRows, replicas: [...all].sort(([a], [b]) => a - b).map(([id, told]) => ({ ...told, id })) };
   }
 
   get #own(): Told {

@@ -7,7 +7,7 @@ import type { Tally } from './request-meter.js';
 
 /** Time that a row covers. Rows begin at multiples of it, so that those of several replicas can be added up. */
 const SPAN_MS = 15_000;
-const ROWS = 240;
+export const ROWS = 240;
 /** Disks fill slowly. Their rows cover 14 days. */
 const DISK_SPAN_MS = 3_600_000;
 const DISK_ROWS = 336;
@@ -28,6 +28,7 @@ export interface HourRow {
   readonly at: number;
   readonly changes: number;
   readonly reads: number;
+  readonly failed: number;
   /** How many of both took how long. */
   readonly times: readonly number[];
 }
@@ -40,7 +41,7 @@ export interface HourSources {
 
 export class Hour {
   readonly #sources: HourSources;
-  /** For each row its number since 1970, changes, reads, and the times. */
+  /** For each row its number since 1970, changes, reads, failures, and the times. */
   readonly #rows: Float64Array;
   readonly #width: number;
   readonly #disk = new Float64Array(DISK_ROWS * 2);
@@ -50,28 +51,32 @@ export class Hour {
   constructor(sources: HourSources) {
     this.#sources = sources;
     this.#before = sources.tally();
-    this.#width = 3 + this.#before.times.length;
+    this.#width = 4 + this.#before.times.length;
     this.#rows = new Float64Array(ROWS * this.#width);
     this.#row = Math.floor(sources.nowMs() / SPAN_MS);
     this.#noteDisk(sources.nowMs());
   }
 
-  /** Called with every tick. */
-  look(): void {
+  /** Called with every tick. Returns true when a row was finished. */
+  look(): boolean {
     const nowMs = this.#sources.nowMs();
     const row = Math.floor(nowMs / SPAN_MS);
-    if (row === this.#row) return;
+    if (row === this.#row) return false;
     this.#write(this.#row);
     this.#row = row;
     this.#noteDisk(nowMs);
+    return true;
   }
 
   get json(): HourJson {
     const rows: HourRow[] = [];
     for (let row = this.#row - ROWS; row < this.#row; row += 1) {
       const at = (row % ROWS) * this.#width;
-      const [number, changes = 0, reads = 0, ...times] = this.#rows.subarray(at, at + this.#width);
-      if (number === row) rows.push({ at: row * SPAN_MS, changes, reads, times });
+      const [number, changes = 0, reads = 0, failed = 0, ...times] = this.#rows.subarray(
+        at,
+        at + this.#width,
+      );
+      if (number === row) rows.push({ at: row * SPAN_MS, changes, reads, failed, times });
     }
     const freeBytes: [number, number][] = [];
     for (let at = 0; at < this.#disk.length; at += 2)
@@ -89,7 +94,13 @@ export class Hour {
     const now = this.#sources.tally();
     const before = this.#before;
     const times = now.times.map((count, i) => count - (before.times[i] ?? 0));
-    const fields = [row, now.changes - before.changes, now.reads - before.reads, ...times];
+    const fields = [
+      row,
+      now.changes - before.changes,
+      now.reads - before.reads,
+      now.failed - before.failed,
+      ...times,
+    ];
     this.#rows.set(fields, (row % ROWS) * this.#width);
     this.#before = now;
   }

@@ -51,6 +51,8 @@ export interface Tally {
   readonly changes: number;
   /** Reads of single keys and of ranges. */
   readonly reads: number;
+  /** Those of both that were refused, or whose outcome is unknown. */
+  readonly failed: number;
   readonly boundsMs: readonly number[];
   /**
    * For each bound, how many requests took at most that long, and longer than the bound before. The last
@@ -140,6 +142,7 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> 
     return {
       changes: sumOf(histogram.times(['mutate'])),
       reads: sumOf(histogram.times(['get', 'scan'])),
+      failed: sumOf(histogram.times(['mutate', 'get', 'scan'], ['refused', 'unknown'])),
       boundsMs: BOUNDS_SECONDS.map((seconds) => seconds * 1e3),
       times: histogram.times(['mutate', 'get', 'scan']),
     };

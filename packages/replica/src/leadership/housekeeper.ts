@@ -5,9 +5,9 @@
  * It goes by its own idea of the time, and by a state that may lag. Applying checks both again, so no lease
  * ends early.
  */
-import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, rangeOfKey, type Revision } from '@kvd/protocol';
+import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
-import { HISTORY_BOUNDS, type HistoryBounds, targetsAt } from './retention.js';
+import { HISTORY_BOUNDS, type HistoryBounds, OF_PROGRAMS, targetsAt } from './retention.js';
 
 const LEASES_EVERY_MS = 100;
 const COMPACT_EVERY_MS = 1_000;
@@ -18,8 +18,6 @@ const COMPACT_EVERY_MS = 1_000;
 const TELL_TIME_EVERY_MS = 1_000;
 /** Time between two reports about tokens, which last for days. */
 const TELL_TOKENS_EVERY_MS = 60_000;
-/** Any key of programs. */
-const OF_PROGRAMS = rangeOfKey(Buffer.from('kvd/'));
 
 export class Housekeeper {
   private sinceLeasesMs = 0;

@@ -9,6 +9,7 @@ import {
   DEFAULT_KEEP_MS,
   DEFAULT_KEEP_REVISIONS,
   HISTORY_LEVEL,
+  rangeOfKey,
   type Revision,
 } from '@kvd/protocol';
 import type { HistoryMark, StateMachine } from '../ports.js';
@@ -21,6 +22,21 @@ export interface HistoryBounds {
 }
 
 export const HISTORY_BOUNDS: HistoryBounds = { ms: DEFAULT_HISTORY_MS, bytes: DEFAULT_HISTORY_BYTES };
+
+/** What is kept of the history, and how much may be. */
+export interface HistoryKept {
+  /** It goes back at least so far, by the time of the cluster. */
+  readonly ms: number;
+  readonly bytes: number;
+  /** 0: somebody has set a retention, which has no bound on the size. */
+  readonly bytesMax: number;
+  readonly keepRevisions: number;
+  /** The history of the keys below kvd/ is compacted through this revision. */
+  readonly programsCompactRevision: Revision;
+}
+
+/** Any key of programs. */
+export const OF_PROGRAMS = rangeOfKey(Buffer.from('kvd/'));
 
 /** 0: nothing is to be compacted. */
 export interface Targets {
@@ -45,14 +61,29 @@ export function targetsAt(
   level: number,
   bounds: HistoryBounds,
 ): Targets {
-  const { keepRevisions, keepMs } = state.retention;
-  const isSet = keepRevisions !== DEFAULT_KEEP_REVISIONS || keepMs !== DEFAULT_KEEP_MS;
-  if (isSet || level < HISTORY_LEVEL) return { all: targetAsSet(state, nowMs), programs: 0 };
+  if (isSet(state) || level < HISTORY_LEVEL) return { all: targetAsSet(state, nowMs), programs: 0 };
   const { others, programs } = state.marks;
   return {
     all: targetWithin(others, nowMs, bounds),
     programs: targetWithin(programs, nowMs, { ...bounds, ms: DEFAULT_KEEP_MS }),
   };
+}
+
+/** For GET /v1/status. */
+export function describeHistory(state: StateMachine, bounds = HISTORY_BOUNDS): HistoryKept {
+  const [first, last] = [state.marks.others[0], state.marks.others.at(-1)];
+  return {
+    ms: state.clusterMs - (first?.clusterMs ?? state.clusterMs),
+    bytes: (last?.bytes ?? 0) - (first?.bytes ?? 0),
+    bytesMax: isSet(state) ? 0 : bounds.bytes,
+    keepRevisions: state.retention.keepRevisions,
+    programsCompactRevision: state.compactRevisionOf(OF_PROGRAMS),
+  };
+}
+
+/** Has somebody set a retention? */
+function isSet({ retention }: StateMachine): boolean {
+  return retention.keepRevisions !== DEFAULT_KEEP_REVISIONS || retention.keepMs !== DEFAULT_KEEP_MS;
 }
 
 /** The revision through which neither bound wants to keep the history. */

@@ -92,7 +92,9 @@ export class StepOrder<S extends ToldStep> {
       // A replica that was restarted gives the names of requests again. A slot has one history.
       if (this.#told.has(name) && step.slot !== undefined) continue;
       this.#told.set(name, moment);
-      for (const effect of this.#early.get(name) ?? []) this.#clocks.compare(moment, effect);
+      // What was shown already may belong to an earlier request of this name, minutes ago.
+      for (const effect of this.#early.get(name) ?? [])
+        if (effect.shownMs === null || step.ballot !== undefined) this.#clocks.compare(moment, effect);
     }
     const queue = this.#queues.get(replica) ?? [];
     queue.push({ step, moment, causes, names, heardMs });
@@ -269,7 +271,7 @@ const TOLERANCE_MS = 0.0005;
  * moved only if it must be wrong, and then as little as possible.
  */
 export class ClockShifts {
-  /** What is added to the clock of each replica. It only grows, so that a replica never goes back in time. */
+  /** What is added to the clock of each replica. It grows until a clock is found to have been set. */
   #shifts = new Map<number, number>();
   /**
    * For each pair of replicas, the shortest time that anything took from the first to the second, by their
@@ -292,6 +294,7 @@ export class ClockShifts {
     // No shifts fit all observations, so a clock has been set meanwhile. Earlier observations mean nothing any
     // more.
     this.#shortest.clear();
+    this.#shifts = new Map();
     this.#note(from, to, ms);
     this.#move();
   }

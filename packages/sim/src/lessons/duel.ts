@@ -37,6 +37,7 @@ export const DUEL: Lesson = {
           'Accept it: replica 2 leads.': (f) => f.accepted(3, 'empty', '2.2'),
           'Refuse it: it has promised 3.3 by now.': (f) => f.refused(3, 2),
         },
+        fails: ['It has promised to accept nothing below 3.3, and the holder of that ballot counts on it.'],
       },
     );
 
@@ -69,6 +70,7 @@ export const DUEL: Lesson = {
           'The replica with the higher number wins.': (f) => f.leads(3),
           'One of them waits for a while, and the other gets something chosen.': (f) => f.waited(3),
         },
+        fails: ['Either of them can always take a higher ballot, so the numbers alone decide nothing.'],
       },
     );
 

@@ -16,7 +16,7 @@ export const HALF_ACCEPTED: Lesson = {
     story.tell(
       (f) =>
         said`${f.isCut(1, 3)}. ${f.asked(1, 'green')}, and ${f.hold([1, 2], 'green')}. Now ${f.died(1)}.`,
-      'A leader asks all replicas to accept a value: to write it to their disks. Once it hears that a majority has it, the value is chosen, and the leader tells the client.',
+      'A leader asks all replicas to accept a value: to write it to their disks. Once a majority has it, the value is chosen. The leader tells the client when it hears of that.',
     );
 
     await stage.until('the others have noticed', () => [2, 3].every((id) => stage.follows(id) === 0));
@@ -38,6 +38,10 @@ export const HALF_ACCEPTED: Lesson = {
           'Green: it may be chosen already.': (f) => f.proposed(3, 'green', 2),
           'Nothing: the slot is still free.': (f) => f.proposed(3, 'empty', 2),
         },
+        fails: [
+          'Green may be chosen in slot 2, and then orange would be a second value there.',
+          'An empty entry is a value, too. It would be a second one beside green.',
+        ],
       },
     );
 

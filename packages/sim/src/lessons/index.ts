@@ -2,12 +2,20 @@
 import type { Parts } from '../parts.js';
 import { DUEL } from './duel.js';
 import { HALF_ACCEPTED } from './half-accepted.js';
+import { HIGHEST_BALLOT } from './highest-ballot.js';
 import { LOST_DISK } from './lost-disk.js';
 import { LOST_PROMISE } from './lost-promise.js';
 import { MINORITY } from './minority.js';
 import { type Lesson, type Moment, Story } from './story.js';
 
-export const LESSONS: readonly Lesson[] = [MINORITY, DUEL, HALF_ACCEPTED, LOST_PROMISE, LOST_DISK];
+export const LESSONS: readonly Lesson[] = [
+  MINORITY,
+  DUEL,
+  HALF_ACCEPTED,
+  HIGHEST_BALLOT,
+  LOST_PROMISE,
+  LOST_DISK,
+];
 
 /** A lesson as the console shows it. */
 export interface ToldLesson extends Omit<Lesson, 'play'> {

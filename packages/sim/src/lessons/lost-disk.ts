@@ -34,6 +34,9 @@ export const LOST_DISK: Lesson = {
           'Yes: two of three are enough.': (f) => f.isTold('orange', 'done'),
           'No: neither of them knows of green.': (f) => f.isToldNothing('orange'),
         },
+        fails: [
+          'Replica 2 has forgotten its vote for green. If it counted, orange would take the slot in which green is chosen.',
+        ],
       },
     );
 
@@ -54,6 +57,7 @@ export const LOST_DISK: Lesson = {
           'Green: it was reported with a promise.': (f) => f.proposed(3, 'green', 2),
           'Orange: it has waited for long.': (f) => f.proposed(3, 'orange', 2),
         },
+        fails: ['Green may be chosen in that slot. Orange has to take the next one.'],
       },
     );
 

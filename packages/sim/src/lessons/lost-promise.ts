@@ -43,6 +43,7 @@ export const LOST_PROMISE: Lesson = {
           'Refuse it: it has promised 2.3.': (f) => f.refused(2, 1),
           'Accept it: it has forgotten that promise.': (f) => f.accepted(2, 'green', '1.1'),
         },
+        fails: ['It cannot keep a promise that it no longer knows of.'],
       },
     );
 
@@ -73,6 +74,7 @@ export const LOST_PROMISE: Lesson = {
           'Refuse it: it has promised 2.3.': (f) => f.refused(2, 1),
           'Accept it: it has just started.': (f) => f.accepted(2, 'green', '1.1'),
         },
+        fails: ['A start changes nothing: the promise is on its disk.'],
       },
     );
 

@@ -27,6 +27,9 @@ export const MINORITY: Lesson = {
           'That green is stored: it leads, after all.': (f) => f.isTold('green', 'done'),
           'Nothing yet: only its own disk has green.': (f) => f.isToldNothing('green'),
         },
+        fails: [
+          'The others may elect a leader that never hears of green, and the client would have lost a stored value.',
+        ],
       },
     );
 
@@ -53,6 +56,7 @@ export const MINORITY: Lesson = {
           'It is added to the logs of the others.': (f) => f.hold([1, 2, 3], 'green'),
           'It goes: its slot was given to something else.': (f) => f.isGone('green'),
         },
+        fails: ['Another value is chosen in its slot, and a chosen value never changes.'],
       },
     );
 

@@ -40,6 +40,8 @@ export interface Question {
   readonly text: string;
   readonly answers: readonly string[];
   readonly right: number;
+  /** For each answer why it fails; empty for the right one. */
+  readonly fails: readonly string[];
 }
 
 export interface ShownReplica {
@@ -61,6 +63,8 @@ export interface ShownReplica {
 interface Asked {
   readonly text: string;
   readonly answers: Readonly<Record<string, (facts: Facts) => Fact>>;
+  /** Why each wrong answer fails, in their order. */
+  readonly fails?: readonly string[];
 }
 
 /** The only words allowed between facts, so that a sentence claims nothing that was not checked. */
@@ -136,11 +140,16 @@ export class Story {
   #answer(facts: Facts): void {
     const last = this.moments.at(-1);
     if (this.#asked === null || last === undefined) return;
-    const { text, answers } = this.#asked;
+    const { text, answers, fails = [] } = this.#asked;
     const right = Object.values(answers).map((fact) => isTrue(() => fact(facts)));
     if (right.filter(Boolean).length !== 1)
       throw new FalseClaim(`“${text}” has ${right.filter(Boolean).length} right answers`);
-    const question = { text, answers: Object.keys(answers), right: right.indexOf(true) };
+    const question = {
+      text,
+      answers: Object.keys(answers),
+      right: right.indexOf(true),
+      fails: fails.toSpliced(right.indexOf(true), 0, ''),
+    };
     this.moments[this.moments.length - 1] = { ...last, question };
   }
 
