@@ -82,6 +82,51 @@ t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) 
     await page.close();
   });
 
+  await t.test(
+    'keys are found as one types, large values are edited, and two edits are merged',
+    async (t) => {
+      const kv = await connect({ endpoints });
+      const rows = Array.from({ length: 30_000 }, (_, id) => ({ id, name: `row ${id}` }));
+      await kv.put('big/rows', JSON.stringify(rows));
+      await kv.put('big/notes', 'a\nb\nc\nd\ne\n');
+      const page = await openConsole(browser, port, '#/data?at=big/');
+      await page.getByRole('link', { name: /rows.*json, \d+ KiB/ }).waitFor();
+      await page.getByLabel('Show the keys that begin with').fill('ro');
+      await page.getByRole('link', { name: 'notes' }).waitFor({ state: 'detached' });
+      await page.getByRole('link', { name: /^rows/ }).click();
+      await page.getByRole('button', { name: 'Edit' }).click();
+      await page.getByLabel('Go to the part with').fill('"row 20000"');
+      const field = page.getByLabel('Value', { exact: true });
+      await page.waitForFunction(`document.querySelector('textarea').value.includes('"row 20000"')`);
+      await field.fill((await field.inputValue()).replace('"row 20000"', '"changed"'));
+      await page.getByRole('button', { name: 'See the difference' }).click();
+      await page.getByText(/^\+ +"name": "changed"/).waitFor();
+      await page.getByRole('button', { name: 'Save', exact: true }).click();
+      await page.getByRole('button', { name: 'Edit' }).waitFor();
+      t.ok(
+        (await kv.get('big/rows'))?.text() ===
+          JSON.stringify(rows.with(20_000, { id: 20_000, name: 'changed' })),
+      );
+
+      await page.goto(`http://127.0.0.1:${port}/#/data?at=big/&key=big/notes`);
+      await page.getByRole('heading', { name: 'big/notes' }).waitFor();
+      await page.getByRole('button', { name: 'Edit' }).click();
+      await field.fill('mine\nb\nc\nd\ne\n');
+      await kv.put('big/notes', 'a\nb\nc\nd\ntheirs\n');
+      await page.getByRole('button', { name: 'Merge both changes' }).click();
+      await page.getByRole('button', { name: 'Save', exact: true }).click();
+      await page.getByRole('button', { name: 'Edit' }).waitFor();
+      t.equal((await kv.get('big/notes'))?.text(), 'mine\nb\nc\nd\ntheirs\n');
+
+      await kv.delete('big/notes');
+      await page.getByRole('link', { name: 'Recently deleted' }).click();
+      await page.getByText('deleted big/notes').waitFor();
+      await page.getByText('The history goes back to the first revision.').waitFor();
+      await kv.close();
+      await page.close();
+    },
+  );
+
   await t.test('a token that may read one prefix sees that, and nothing else', async (t) => {
     const [admin] = jsonLines(await kvctl('-o', 'json', 'auth', 'enable'));
     const withAdmin = { KVCTL_TOKEN: String(admin?.['token']) };

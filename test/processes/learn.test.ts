@@ -51,7 +51,7 @@ t.test('a student learns Paxos', { skip: NO_BROWSER }, async (t) => {
         // Every other answer is wrong.
         const choice = i % 2 === 0 ? question.right : (question.right + 1) % question.answers.length;
         await page.getByRole('button', { name: question.answers[choice] ?? '' }).click();
-        const solution = `${choice === question.right ? 'Right:' : 'No, but:'} ${question.answers[question.right]}`;
+        const solution = `${choice === question.right ? 'Right:' : `No. ${question.fails[choice]} The answer is:`} ${question.answers[question.right]}`;
         await told.getByText(solution).waitFor();
       }
       await page.getByRole('button', { name: 'Play again' }).waitFor();

@@ -80,3 +80,9 @@ test('what went wrong is told once, as the majority saw it', async (t) => {
   ]);
   t.same(cutLink.map(told), ['Replicas 1 and 2 did not hear each other for 21 s.'], 'replica 3 heard both');
 });
+
+test('what a dead replica answered stays in the charts, and failures have a line', async (t) => {
+  const row = { at: 500 * HOUR_MS, changes: 15, reads: 0, failed: 15, times: [] };
+  const { changes, failed } = curvesOf([{ ...NONE, rows: [row] }], [{ ...row, changes: 30, failed: 0 }]);
+  t.same([changes.at(-1), failed.at(-1)], [3, 1]);
+});

@@ -156,7 +156,13 @@ test('an election is judged by those who vote, and not by all on the board', asy
     wonAt: null,
     promises: new Map([[1, 2]]),
   } as const;
-  t.match(electionStory(column, 3), /No other .* promises of 2 of 3\.$/, 'a fourth replica only learns');
+  t.match(
+    electionStory(column, 3),
+    /No promise of another .* promises of 2 of 3\.$/,
+    'a fourth replica only learns',
+  );
+  t.match(electionStory(column, 3, 2), /It gave way/, 'another one leads');
+  t.match(electionStory({ ...column, wonAt: 5 }, 3), /^A majority promised .* not known any more/);
   const won = {
     ...column,
     wonAt: 5,

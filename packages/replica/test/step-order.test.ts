@@ -279,3 +279,18 @@ test('whatever clocks, disks and reports do, no effect is shown before its cause
   );
   t.ok(runs >= 1_500);
 });
+
+test('the name of a request that comes again after a restart moves no clock', async (t) => {
+  const order = new StepOrder();
+  const passedOn = (at: number): ToldStep[] => [
+    { type: 'received', at: at + 1, replica: 1, request: '2:f1', from: 2 },
+    { type: 'forwarded', at, replica: 2, request: '2:1', as: '2:f1', to: 1 },
+  ];
+  for (const at of [1_000, 121_000]) {
+    order.add(passedOn(at), at);
+    t.same(
+      order.take(at + PATIENCE_MS).map((step) => step.at),
+      [at, at + 1],
+    );
+  }
+});

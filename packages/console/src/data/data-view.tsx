@@ -46,7 +46,8 @@ export function DataView() {
     const find = query.get('find') ?? '';
     if (side === 'key' && key !== undefined)
       return <KeyView key={`${key}@${then}`} name={key} then={then} back={back} />;
-    if (side === 'history') return <HistoryView key={at} at={at} back={back} />;
+    if (side === 'history' || side === 'deleted')
+      return <HistoryView key={at} at={at} back={back} isOfDeleted={side === 'deleted'} />;
     if (side === 'new') return <NewKey at={at} back={back} />;
     if (side === 'find') return <SearchView key={`${at}\n${find}`} at={at} text={find} back={back} />;
     return (
@@ -131,25 +132,27 @@ function Starts({ prefixes, refused }: StartsProps) {
   );
 }
 
-function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list'>) {
+function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) {
   const spans = useMemo(() => readableIn(at), []);
-  const list = useMemo(() => new FolderList(at, spans, then), []);
+  const filter = useSignal('');
+  const prefix = at + bytesOf(filter.value);
+  const list = useMemo(() => new FolderList(at, prefix === at ? spans : readableIn(prefix), then), [prefix]);
   const isFollowed = then === 0 && spans.length <= FOLLOWED_MAX;
   const isFlood = useSignal(false);
   const isStale = isCutOff.value;
   const source = asked.value;
-  useEffect(() => void list.reload(), [isStale, source]);
+  useEffect(() => void list.reload(), [isStale, source, list]);
   useEffect(() => {
     const end = onChanges((change) => {
       if (then > 0) return;
       if (change === null) void list.reload();
-      else void list.onChange(change.key, change.isThere, change.revision);
+      else if (change.key.startsWith(prefix)) void list.onChange(change.key, change.isThere, change.revision);
     });
     return () => {
       end();
       list.close();
     };
-  }, []);
+  }, [list]);
   useUntilAborted(
     (signal) => {
       if (isFollowed) for (const span of spans) void followChanges(span, signal, isFlood);
@@ -166,7 +169,7 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list'>) {
           As it was at revision {then}. <a href={hrefOf('data', { at })}>Back to now</a>
         </p>
       )}
-      <FolderRows list={list} at={at} chosen={chosen} then={then} />
+      <FolderRows list={list} filter={filter} at={at} chosen={chosen} then={then} />
       <p class="help" aria-live="polite">
         {!isFollowed || isStale || connection.value !== 'open'
           ? ''
@@ -212,6 +215,7 @@ function FolderActions({ at }: { readonly at: Bytes }) {
   return (
     <div class="actions">
       {isWhole && link('history', 'History')}
+      {isWhole && link('deleted', 'Recently deleted')}
       {mayWriteIn(at) && link('new', 'New key')}
       {isWhole ? (
         link('find', 'Search')

@@ -1,6 +1,6 @@
 /** Changes a key: shows the difference before it saves, and saves only over what the reader saw. */
 import { type Signal, useSignal } from '@preact/signals';
-import { diffLines } from 'diff';
+import { applyPatch, diffLines, structuredPatch } from 'diff';
 import { useEffect, useMemo } from 'preact/hooks';
 import { type Bytes, bytesOf, encoded, fromArray, isText, textOf, toArray } from '../api/bytes.js';
 import { author, call, isRefusal, sentenceOf } from '../api/call.js';
@@ -40,8 +40,18 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   const isBinary = seen.value !== null && !isText(seen.value.value);
   const isOutdated = entry?.modRevision !== seen.value?.modRevision;
   const guard = seen.value === null ? 'if_absent' : `if_revision=${seen.value.modRevision}`;
-  const value = isBinary ? (file.value ?? seen.value?.value ?? '') : bytesOf(form.save(text.value));
-  const broken = whyNoJson(stored, text.value);
+  // Both take long for a large value, so they wait until the typing is over.
+  const edited = isReviewing.value ? bytesOf(form.save(text.value)) : '';
+  const value = isBinary ? (file.value ?? seen.value?.value ?? '') : edited;
+  const broken = isReviewing.value ? whyNoJson(stored, text.value) : '';
+  const theirs = isOutdated && !isBinary ? editable(textOf(entry?.value ?? '') ?? '').text : '';
+  const merge = (): void => {
+    const patch = structuredPatch('', '', form.text, text.value, '', '', { context: 1 });
+    const merged = applyPatch(theirs, patch);
+    if (merged === false)
+      return void (problem.value = 'Both have changed the same lines. Take over by hand what is to stay.');
+    [seen.value, text.value, isReviewing.value] = [entry, merged, true];
+  };
   useEffect(() => {
     const isChanged = text.value !== form.text;
     keepDraft(name, isChanged ? { text: text.value, reason: reason.value, seen: seen.value } : null);
@@ -88,22 +98,10 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
           />
         </label>
       ) : (
-        <textarea
-          aria-label="Value"
-          rows={Math.min(24, text.value.split('\n').length + 3)}
-          spellcheck={false}
-          value={text.value}
-          onInput={({ currentTarget }) => {
-            text.value = currentTarget.value;
-          }}
-        />
+        <Editor text={text} />
       )}
       <Problem
-        text={
-          broken === '' || !isReviewing.value
-            ? ''
-            : `This was JSON, and is none now. Programs may fail to read it. ${broken}`
-        }
+        text={broken === '' ? '' : `This was JSON, and is none now. Programs may fail to read it. ${broken}`}
       />
       <NoteFields reason={reason} />
       <Problem text={problem.value} />
@@ -112,6 +110,21 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
           <Problem
             text={`Somebody else ${entry === null ? 'deleted' : 'changed'} the key meanwhile. Saving would undo that.`}
           />
+          {entry !== null && !isBinary && (
+            <>
+              <div class="three">
+                {Object.entries({ 'When you began': form.text, Theirs: theirs, Yours: text.value }).map(
+                  ([title, each]) => (
+                    <div key={title}>
+                      <h3>{title}</h3>
+                      <Verbatim>{each.slice(0, PART_LENGTH)}</Verbatim>
+                    </div>
+                  ),
+                )}
+              </div>
+              <Button onClick={merge}>Merge both changes</Button>
+            </>
+          )}
           <Button
             onClick={() => {
               seen.value = entry;
@@ -144,6 +157,60 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
         )}
       </div>
     </Form>
+  );
+}
+
+/** A browser takes seconds for each key in a longer field. */
+const PART_LENGTH = 40_000;
+
+/** A field for the text. A long one is edited part by part. */
+function Editor({ text }: { readonly text: Signal<string> }) {
+  const parts = useMemo(
+    () => text.peek().match(new RegExp(`[^]{1,${PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
+    [],
+  );
+  const place = useSignal(0);
+  const find = (words: string): number =>
+    Math.max(
+      0,
+      parts.findIndex((part) => part.includes(words)),
+    );
+  return (
+    <>
+      {parts.length > 1 && (
+        <div class="actions">
+          <label>
+            Part{' '}
+            <input
+              type="number"
+              min={1}
+              max={parts.length}
+              value={place.value + 1}
+              onChange={({ currentTarget: { value } }) =>
+                (place.value = Math.min(parts.length, Math.max(1, Math.floor(Number(value)))) - 1)
+              }
+            />{' '}
+            of {parts.length}
+          </label>
+          <input
+            type="search"
+            aria-label="Go to the part with"
+            placeholder="Go to the part with…"
+            onInput={({ currentTarget }) => (place.value = find(currentTarget.value))}
+          />
+        </div>
+      )}
+      <textarea
+        aria-label="Value"
+        rows={Math.min(24, (parts[place.value] ?? '').split('\n').length + 3)}
+        spellcheck={false}
+        value={parts[place.value]}
+        onInput={({ currentTarget }) => {
+          parts[place.value] = currentTarget.value;
+          text.value = parts.join('');
+        }}
+      />
+    </>
   );
 }
 
@@ -190,10 +257,12 @@ export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
   );
 }
 
-/** A difference of longer texts takes too long to find. */
-const COMPARED_MAX = 60_000;
+/** How long the search for a difference may take. */
+const COMPARE_MS = 1_000;
 /** Unchanged lines that stay around a change. */
 const AROUND = 3;
+/** Of a longer change only both ends are shown. */
+const CHANGED_MAX = 2_000;
 
 /** What changes from one value to another, line by line. */
 export function Difference({
@@ -203,9 +272,12 @@ export function Difference({
   readonly before: Bytes | null;
   readonly after: Bytes | null;
 }) {
-  const [old, now] = [linesOf(before), linesOf(after)];
+  const changes = useMemo(() => {
+    const [old, now] = [linesOf(before), linesOf(after)];
+    return old === null || now === null ? undefined : diffLines(old, now, { timeout: COMPARE_MS });
+  }, [before, after]);
   if (before === after) return <Help>Nothing changes.</Help>;
-  if (old === null || now === null)
+  if (changes === undefined)
     return (
       <Help>
         {size(before?.length ?? 0)} before, {size(after?.length ?? 0)} after.
@@ -213,16 +285,16 @@ export function Difference({
     );
   return (
     <Verbatim kind="difference">
-      {diffLines(old, now).map(({ added, removed, value }, i) => {
+      {changes.map(({ added, removed, value }, i) => {
         const [kind, mark] = added ? ['added', '+ '] : removed ? ['removed', '- '] : ['', '  '];
         const lines = value.replace(/\n$/, '').split('\n');
         const shown =
-          kind === '' && lines.length > 2 * AROUND + 1
+          lines.length > (kind === '' ? 2 * AROUND + 1 : CHANGED_MAX)
             ? [...lines.slice(0, AROUND), `… ${lines.length - 2 * AROUND} lines …`, ...lines.slice(-AROUND)]
             : lines;
         return (
           <span key={i} class={kind}>
-            {shown.map((line) => `${mark}${line}\n`).join('')}
+            {shown.map((line) => `${mark}${line.slice(0, PART_LENGTH)}\n`).join('')}
           </span>
         );
       })}
@@ -230,10 +302,10 @@ export function Difference({
   );
 }
 
-/** The lines of a value. JSON is laid out first. Null: the value is too long, or no text. */
+/** The lines of a value. JSON is laid out first. Null: the value is no text. */
 function linesOf(value: Bytes | null): string | null {
   if (value === null || value === '') return '';
-  const text = value.length > COMPARED_MAX ? null : textOf(value);
+  const text = textOf(value);
   if (text === null) return null;
   const lines = laidOut(text) ?? text;
   return lines.endsWith('\n') ? lines : `${lines}\n`;

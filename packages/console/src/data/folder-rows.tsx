@@ -1,11 +1,13 @@
 /** The rows of a folder. Only those on the screen are in the page, so a million of them scroll like ten. */
-import { signal, useSignal } from '@preact/signals';
+import { type Signal, signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { type Bytes, bytesIn, bytesOf, encoded, shown } from '../api/bytes.js';
 import { sentenceOf } from '../api/call.js';
 import { allLines } from '../api/streams.js';
 import { Empty, Field, Form, Problem } from '../parts/basics.js';
-import { count } from '../parts/format.js';
+import { bytes, count } from '../parts/format.js';
+import { useUntilAborted } from '../parts/hooks.js';
+import { sleep } from '../state/cluster.js';
 import { type Span, spanOf } from '../state/key-range.js';
 import { go, hasMoved, hrefOf, wasOf } from '../state/route.js';
 import { atRevision, readEntry } from './entry.js';
@@ -15,15 +17,18 @@ const AROUND = 12;
 /** The next page is asked for when this many rows are left. */
 const AHEAD = 400;
 const FRESH_MS = 3_000;
+const REST_MS = 300;
 
 export interface FolderRowsProps {
   readonly list: FolderList;
+  /** What the names begin with, as far as it is typed. */
+  readonly filter: Signal<string>;
   readonly at: Bytes;
   readonly chosen: Bytes;
   readonly then: number;
 }
 
-export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
+export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) {
   const place = useRef<HTMLDivElement>(null);
   const top = useSignal(0);
   const height = useSignal(600);
@@ -49,6 +54,8 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
   const last = Math.ceil((top.value + height.value) / ROW) + AROUND;
   if (last + AHEAD > list.rows.length && !list.isComplete.value && list.problem.value === '')
     void list.more();
+  const inView = list.rows.slice(first, last);
+  const details = useDetails(list, inView);
   const onKey = (event: KeyboardEvent): void => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step === undefined) return;
@@ -58,7 +65,7 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
   };
   return (
     <>
-      <JumpTo at={at} then={then} />
+      <JumpTo at={at} then={then} filter={filter} />
       <Problem text={list.problem.value} />
       <div
         class="rows"
@@ -80,7 +87,7 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
           </Empty>
         )}
         <ul style={{ height: `${list.rows.length * ROW}px` }}>
-          {list.rows.slice(first, last).map(({ name, isFolder, revision, changedAt }, i) => (
+          {inView.map(({ name, isFolder, revision, changedAt }, i) => (
             <li
               key={name}
               class={`${isFolder ? 'is-folder' : ''} ${Date.now() - changedAt < FRESH_MS ? 'fresh' : ''}`}
@@ -97,6 +104,7 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
                 <span>{shown(name.slice(at.length)) || '(the key that is called like the folder)'}</span>
                 {!isFolder && (
                   <small title={`Changed at revision ${revision}`}>
+                    {details.get(name)}
                     <span class="for-readers">revision </span>
                     {count(revision)}
                   </small>
@@ -110,9 +118,34 @@ export function FolderRows({ list, at, chosen, then }: FolderRowsProps) {
   );
 }
 
-/** Goes to the first key with this beginning. The replica finds it at once, however many keys there are. */
-function JumpTo({ at, then }: Pick<FolderRowsProps, 'at' | 'then'>) {
-  const filter = useSignal('');
+/** The kind and size of the values in view, by key. They cost the replica a read each, so scrolling has to rest first. */
+function useDetails(
+  { prefix, revision, version }: FolderList,
+  rows: readonly Row[],
+): ReadonlyMap<Bytes, string> {
+  const details = useSignal(new Map<Bytes, string>());
+  const [from, last] = [rows[0]?.name, rows.at(-1)?.name ?? ''];
+  useUntilAborted(
+    async (signal) => {
+      await sleep(REST_MS);
+      if (from === undefined || signal.aborted) return;
+      const path = `/v1/folders?details&prefix=${encoded(prefix)}&from=${encoded(from)}&to=${encoded(`${last}\0`)}`;
+      // Without them the list is still right: a replica of an older release has none, and a token may not read all.
+      const lines = await allLines<{ kind?: string; valueBytes: number }>(path + atRevision(revision), {
+        signal,
+      }).catch(() => []);
+      const keys = lines.filter(({ kind }) => kind !== undefined);
+      details.value = new Map(
+        keys.map((line) => [bytesIn(line, 'key'), `${line.kind}, ${bytes(line.valueBytes)} · `]),
+      );
+    },
+    [from, last, version.value],
+  );
+  return details.value;
+}
+
+/** The list follows what is typed. Enter goes there, also when the whole name of a key was typed. */
+function JumpTo({ at, then, filter }: Omit<FolderRowsProps, 'list' | 'chosen'>) {
   const jump = async (): Promise<void> => {
     const typed = bytesOf(filter.value);
     const was = wasOf(then);

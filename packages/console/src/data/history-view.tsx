@@ -1,4 +1,5 @@
 /** The history of a key or a folder: who did what, when and why, and the ways back. */
+import { historySentence } from '@kvd/health';
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { bytesField, bytesIn, bytesOf, shown } from '../api/bytes.js';
@@ -7,6 +8,7 @@ import { allLines } from '../api/streams.js';
 import { Button, Empty, Form, Help, Problem, Select, SideTitle } from '../parts/basics.js';
 import { moment, plural } from '../parts/format.js';
 import { setting, useAttempt } from '../parts/hooks.js';
+import { askedId, replicas } from '../state/cluster.js';
 import { hrefOf, hrefOfKey } from '../state/route.js';
 import { mayWrite } from '../state/session.js';
 import { Difference, NoteFields } from './edit-form.js';
@@ -29,21 +31,35 @@ const LOOKED_MAX = 2_000;
 /** Events of one revision that the list shows. */
 const EVENTS_SHOWN = 5;
 
-export function HistoryView({ at, back }: FolderSide) {
+/** `isOfDeleted`: it begins with the deletions alone. */
+export function HistoryView({ at, back, isOfDeleted }: FolderSide & { readonly isOfDeleted: boolean }) {
   return (
     <article class="history">
-      <SideTitle back={back}>History of {at === '' ? 'all keys' : shown(at)}</SideTitle>
-      <HistoryList range={{ by: 'prefix', name: at }} />
+      <SideTitle back={back}>
+        {isOfDeleted ? 'Recently deleted in' : 'History of'} {at === '' ? 'all keys' : shown(at)}
+      </SideTitle>
+      <HistoryList
+        range={{ by: 'prefix', name: at }}
+        first={isOfDeleted ? { ...ANYTHING, action: 'deleted' } : ANYTHING}
+      />
     </article>
   );
 }
 
-/** `version` changes when there may be news. */
-export function HistoryList({ range, version = 0 }: { readonly range: Range; readonly version?: number }) {
+interface HistoryListProps {
+  readonly range: Range;
+  /** Changes when there may be news. */
+  readonly version?: number;
+  /** What is shown until the reader wants something else. */
+  readonly first?: Wanted;
+}
+
+export function HistoryList({ range, version = 0, first = ANYTHING }: HistoryListProps) {
   const found = useSignal<readonly Done[] | null>(null);
   /** The revision to go on with; 0: nothing is older. */
   const next = useSignal(0);
-  const wanted = useSignal(ANYTHING);
+  const wanted = useSignal(first);
+  const restores = useSignal(0);
   const { isBusy, problem, rerun } = useAttempt();
   const read = (from: number, known: readonly Done[], enough: number): void =>
     rerun(async (signal) => {
@@ -62,12 +78,13 @@ export function HistoryList({ range, version = 0 }: { readonly range: Range; rea
     });
   useEffect(
     () => read(0, [], Math.max(PAGE, found.peek()?.length ?? 0)),
-    [version, isCutOff.value, asked.value, wanted.value],
+    [version, restores.value, isCutOff.value, asked.value, wanted.value],
   );
   const all = found.value;
   return (
     <>
-      <HistoryFilter wanted={wanted} />
+      <Help>{historySentence({ ...replicas.value.get(askedId.value)?.last.status })}</Help>
+      {first === ANYTHING && <HistoryFilter wanted={wanted} />}
       <Problem text={problem.value} />
       {all === null ? (
         problem.value === '' ? (
@@ -82,7 +99,12 @@ export function HistoryList({ range, version = 0 }: { readonly range: Range; rea
       ) : (
         <ol class="revisions">
           {all.map((each) => (
-            <Revision key={each.revision} done={each} range={range} />
+            <Revision
+              key={each.revision}
+              done={each}
+              range={range}
+              onRestored={() => (restores.value += 1)}
+            />
           ))}
         </ol>
       )}
@@ -98,7 +120,13 @@ export function HistoryList({ range, version = 0 }: { readonly range: Range; rea
   );
 }
 
-function Revision({ done, range }: { readonly done: Done; readonly range: Range }) {
+interface RevisionProps {
+  readonly done: Done;
+  readonly range: Range;
+  readonly onRestored: () => void;
+}
+
+function Revision({ done, range, onRestored }: RevisionProps) {
   const { revision, atMs, principal, reason, events } = done;
   const isRestoring = useSignal(false);
   const { by, name } = range;
@@ -137,7 +165,7 @@ function Revision({ done, range }: { readonly done: Done; readonly range: Range 
           </Button>
         )}
       </footer>
-      {isRestoring.value && <RestoreForm ranges={ranges} revision={revision - 1} />}
+      {isRestoring.value && <RestoreForm ranges={ranges} revision={revision - 1} onDone={onRestored} />}
     </li>
   );
 }
@@ -207,10 +235,11 @@ interface RestoreFormProps {
   /** What may be put back. The first is proposed. */
   readonly ranges: readonly Range[];
   readonly revision: number;
+  readonly onDone: () => void;
 }
 
 /** Puts a key or a folder back as it was: shows first what that changes, then does it as one transaction. */
-function RestoreForm({ ranges, revision }: RestoreFormProps) {
+function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const chosen = useSignal(0);
   const { by, name } = ranges[chosen.value] as Range;
   const plan = useSignal<readonly object[] | null>(null);
@@ -252,6 +281,7 @@ function RestoreForm({ ranges, revision }: RestoreFormProps) {
       headers: { 'Kvd-Reason': bytesOf(reason.value) },
     });
     done.value = `Done: ${totalsOf(lines)}.`;
+    onDone();
   };
   if (done.value !== '') return <p class="done">{done.value}</p>;
   return (

@@ -22,16 +22,18 @@ import {
 const REFRESH_MS = 15_000;
 const SHOWN = 8;
 
+interface Answer {
+  readonly replicas: readonly ReplicaHour[];
+  readonly lostRows?: ReplicaHour['rows'];
+}
+
 export function LastHour() {
-  const replicas = useSignal<readonly ReplicaHour[] | null>(null);
+  const answer = useSignal<Answer | null>(null);
   useUntilAborted((stop) => {
     void whileSeen(stop, async (signal) => {
       while (!signal.aborted) {
         try {
-          const answer = await callJson<{ readonly replicas: readonly ReplicaHour[] }>('/v1/hour', {
-            signal,
-          });
-          replicas.value = answer.replicas;
+          answer.value = await callJson<Answer>('/v1/hour', { signal });
         } catch (error) {
           // A replica of an older release remembers nothing.
           if (isRefusal(error, 404)) return;
@@ -40,8 +42,8 @@ export function LastHour() {
       }
     });
   }, []);
-  const all = replicas.value;
-  const curves = useMemo(() => curvesOf(all ?? []), [all]);
+  const { replicas: all = null, lostRows } = answer.value ?? {};
+  const curves = useMemo(() => curvesOf(all ?? [], lostRows), [all]);
   const problems = useMemo(() => pastProblems(all ?? []), [all]);
   if (all === null) return null;
   const missing = members.value.filter(({ id }) => !all.some((replica) => replica.id === id));
@@ -51,8 +53,8 @@ export function LastHour() {
       <h2>The last hour</h2>
       {missing.length > 0 && (
         <Help>
-          Without {missing.map(({ id }) => `replica ${id}`).join(' and ')}: what only{' '}
-          {missing.length === 1 ? 'it' : 'they'} answered is missing here.
+          Without {missing.map(({ id }) => `replica ${id}`).join(' and ')}: the last 15 seconds of what{' '}
+          {missing.length === 1 ? 'it' : 'they'} answered may be missing here.
         </Help>
       )}
       {curves.at.length === 0 ? (
@@ -62,7 +64,7 @@ export function LastHour() {
           <Chart
             title="Requests a second"
             at={curves.at}
-            curves={{ puts: curves.changes, gets: curves.reads }}
+            curves={{ puts: curves.changes, gets: curves.reads, 'of which failed': curves.failed }}
             problems={faults}
             show={(value) => count(value < 10 ? Math.round(value * 10) / 10 : Math.round(value))}
           />

@@ -9,6 +9,8 @@ export interface ReplicaHour {
     readonly at: number;
     readonly changes: number;
     readonly reads: number;
+    /** Absent: the replica is of an older release. */
+    readonly failed?: number;
     readonly times: readonly number[];
   }[];
   readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;
@@ -23,6 +25,7 @@ export interface Curves {
   readonly at: readonly number[];
   readonly changes: Curve;
   readonly reads: Curve;
+  readonly failed: Curve;
   readonly p50: Curve;
   readonly p99: Curve;
 }
@@ -31,25 +34,28 @@ const HOUR_MS = 3_600_000;
 /** Shown even if the replicas do not run for that long. */
 const SHOWN_MIN_MS = 120_000;
 
-export function curvesOf(replicas: readonly ReplicaHour[]): Curves {
+/** `lostRows`: what replicas answered before they died or were restarted, as the others remember it. */
+export function curvesOf(replicas: readonly ReplicaHour[], lostRows: ReplicaHour['rows'] = []): Curves {
   const [first] = replicas;
   const newest = Math.max(...replicas.map(({ rows }) => rows.at(-1)?.at ?? 0));
-  if (first === undefined || newest === 0) return { at: [], changes: [], reads: [], p50: [], p99: [] };
+  if (first === undefined || newest === 0)
+    return { at: [], changes: [], reads: [], failed: [], p50: [], p99: [] };
   const { spanMs, boundsMs } = first;
   const byTime = new Map<number, ReplicaHour['rows'][number][]>();
-  for (const row of replicas.flatMap(({ rows }) => rows))
+  for (const row of [...lostRows, ...replicas.flatMap(({ rows }) => rows)])
     byTime.set(row.at, [...(byTime.get(row.at) ?? []), row]);
   const oldest = Math.min(...byTime.keys());
   const length = Math.min(HOUR_MS, Math.max(SHOWN_MIN_MS, newest - oldest + spanMs)) / spanMs;
   const at = Array.from({ length }, (_, i) => newest - (length - 1 - i) * spanMs);
   const rows = at.map((time) => byTime.get(time) ?? []);
-  const rate = (field: 'changes' | 'reads'): Curve =>
-    rows.map((all) => (all.length === 0 ? null : (sum(all.map((row) => row[field])) * 1_000) / spanMs));
+  const rate = (field: 'changes' | 'reads' | 'failed'): Curve =>
+    rows.map((all) => (all.length === 0 ? null : (sum(all.map((row) => row[field] ?? 0)) * 1_000) / spanMs));
   const times = rows.map((all) => [...boundsMs, 0].map((_, i) => sum(all.map((row) => row.times[i] ?? 0))));
   return {
     at,
     changes: rate('changes'),
     reads: rate('reads'),
+    failed: rate('failed'),
     p50: times.map((counts) => percentile(counts, boundsMs, 0.5)),
     p99: times.map((counts) => percentile(counts, boundsMs, 0.99)),
   };

@@ -38,7 +38,11 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
   const signs = board.columns.filter(isSignOfLife).length;
   const columns = showsAll.value ? board.columns : board.columns.filter((column) => !isSignOfLife(column));
   const rows = [...board.rows.values()].sort((a, b) => a.id - b.id);
-  const latest = columns.findLast(({ type }) => type === 'slot') ?? columns.at(-1);
+  const latest =
+    columns.findLast(({ type }) => type === 'slot') ??
+    columns.findLast((column) => column.type === 'election' && column.phase === 'won') ??
+    columns.at(-1);
+  const leader = rows.find((row) => row.leader === row.id && !row.stopped)?.id ?? 0;
   const shown = columns.find((column) => nameOf(column) === picked.value) ?? latest;
   const scroller = useRef<HTMLDivElement>(null);
   const wasAtEnd = useRef(true);
@@ -109,7 +113,9 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
         </label>
       )}
       {shown?.type === 'slot' && <SlotTimes board={board} column={shown} rows={rows} />}
-      {shown?.type === 'election' && <ElectionStory column={shown} voters={voters || rows.length} />}
+      {shown?.type === 'election' && (
+        <ElectionStory column={shown} voters={voters || rows.length} leader={leader} />
+      )}
     </>
   );
 }
@@ -218,7 +224,13 @@ function Legend() {
   );
 }
 
-function ElectionStory({ column, voters }: { readonly column: ElectionColumn; readonly voters: number }) {
+interface ElectionProps {
+  readonly column: ElectionColumn;
+  readonly voters: number;
+  readonly leader: number;
+}
+
+function ElectionStory({ column, voters, leader }: ElectionProps) {
   const { candidate, why, ballot, at } = column;
   return (
     <section class="details">
@@ -228,7 +240,7 @@ function ElectionStory({ column, voters }: { readonly column: ElectionColumn; re
         <Term help="The number of an attempt to lead. It wins by promises of more than half, and not by being higher.">
           ballot
         </Term>{' '}
-        is {ballot}. {electionStory(column, voters)}
+        is {ballot}. {electionStory(column, voters, leader)}
       </p>
       <Help>
         Who promises ballot {ballot} accepts nothing at a lower one any more, and says what it has accepted so

@@ -229,19 +229,24 @@ export function furthest(cell: Cell | undefined): Stage | null {
 
 // How an election went, in sentences. Pure.
 
-/** @param voters how many replicas vote. Others may be on the board, too */
+/** `voters`: how many replicas vote; others may be on the board, too. `leader`: who leads now, if that is known. */
 export function electionStory(
   { candidate, at, wonAt, phase, promises }: ElectionColumn,
   voters: number,
+  leader = 0,
 ): string {
   const others = [...promises.keys()].filter((id) => id !== candidate).sort((a, b) => a - b);
+  // It won, so it had more promises than are known. Replicas forget what they told when they are restarted.
   const promised =
-    others.length === 0
-      ? 'No other replica has promised to follow.'
-      : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised to follow. With its own promise that is ${others.length + 1} of ${voters}.`;
+    wonAt !== null && others.length + 1 <= voters / 2
+      ? 'A majority promised to follow; who they were is not known any more.'
+      : others.length === 0
+        ? 'No promise of another replica is known.'
+        : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised to follow. With its own promise that is ${others.length + 1} of ${voters}.`;
   if (wonAt !== null)
     return `${promised} It leads since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
-  return phase === 'lost'
+  if (leader === candidate) return `${promised} It leads now, perhaps by a later attempt.`;
+  return phase === 'lost' || leader !== 0
     ? `${promised} It gave way: another one had the promises that it takes to lead.`
     : `${promised} It has not won yet: that takes the promises of ${Math.floor(voters / 2) + 1} of ${voters}.`;
 }

@@ -140,4 +140,3 @@ function BreakHere({ ids }: { readonly ids: readonly number[] }) {
     </details>
   );
 }
-

@@ -21,10 +21,10 @@ export function TryLive({ lesson }: { readonly lesson: string }) {
         <Help>{LEFT_OUT[lesson] ?? 'Nobody leads at the moment.'}</Help>
       ) : (
         <p>
-          <Button disabled={isBusy.value} onClick={() => run(() => cut(trial.sides))}>
+          <Button disabled={isBusy.value} onClick={() => run(trial.run)}>
             {trial.title}
           </Button>{' '}
-          It mends after 30 s. <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
+          {trial.then} <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
         </p>
       )}
       <Problem text={problem.value} />
@@ -35,6 +35,8 @@ export function TryLive({ lesson }: { readonly lesson: string }) {
 
 const LEFT_OUT: Readonly<Record<string, string>> = {
   'lost-promise': 'It cannot be tried here: no replica of this cluster has that bug.',
+  'highest-ballot':
+    'It takes two faults within a millisecond. Try it in the playground, where messages wait for you.',
   'lost-disk':
     'On the page Cluster, “Wipe” removes the disk of a replica. “Start again” brings it back without one.',
 };
@@ -124,7 +126,9 @@ function isBetween(a: number, b: number, sides: Sides): boolean {
 
 export interface Trial {
   readonly title: string;
-  readonly sides: Sides;
+  /** How it ends. */
+  readonly then: string;
+  readonly run: () => Promise<void>;
 }
 
 /** What can be cut with one click, by the lesson that it belongs to. */
@@ -134,12 +138,21 @@ function trials(): Readonly<Record<string, Trial>> {
   const others = ids.filter((id) => id !== leader);
   const [first = 0] = others;
   if (leader === 0 || first === 0) return {};
+  const cutting = (title: string, sides: Sides): Trial => ({
+    title,
+    then: 'It mends after 30 s.',
+    run: () => cut(sides),
+  });
   return {
-    minority: { title: `Cut replica ${leader}, the leader, off from the others`, sides: [[leader], others] },
-    duel: { title: 'Cut everybody off: afterwards, all want to lead', sides: ids.map((id) => [id]) },
+    minority: cutting(`Cut replica ${leader}, the leader, off from the others`, [[leader], others]),
+    duel: cutting(
+      'Cut everybody off: afterwards, all want to lead',
+      ids.map((id) => [id]),
+    ),
     'half-accepted': {
-      title: `Cut the link between replica ${leader}, the leader, and replica ${first}`,
-      sides: [[leader], [first]],
+      title: `Kill replica ${leader}, the leader`,
+      then: '“Start again” on the page Cluster brings it back.',
+      run: () => inflict({ do: 'kill', replica: leader }),
     },
   };
 }

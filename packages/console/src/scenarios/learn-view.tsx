@@ -135,16 +135,13 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
 }
 
 function Verdict({ question, choice }: { readonly question: Question; readonly choice: number | undefined }) {
-  const { answers, right } = question;
+  const { answers, right, fails } = question;
   const [kind, words] =
-    choice === undefined
-      ? ['', 'The answer is:']
-      : choice === right
-        ? ['right', 'Right:']
-        : ['wrong', 'No, but:'];
+    choice === undefined ? ['', 'The answer is:'] : choice === right ? ['right', 'Right:'] : ['wrong', 'No.'];
   return (
     <p class={`solution ${kind}`}>
-      <b>{words}</b> {answers[right]}
+      <b>{words}</b> {kind === 'wrong' && `${fails[choice ?? 0]} The answer is: `}
+      {answers[right]}
     </p>
   );
 }

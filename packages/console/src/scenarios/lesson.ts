@@ -28,6 +28,8 @@ export interface Question {
   readonly text: string;
   readonly answers: readonly string[];
   readonly right: number;
+  /** For each answer why it fails. */
+  readonly fails: readonly string[];
 }
 
 export interface LessonReplica {
