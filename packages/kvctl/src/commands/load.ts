@@ -9,6 +9,7 @@ import { EXIT, type ExitCode, reasonOf, usage } from '../errors.js';
 import { counted } from '../io/bytes.js';
 import { checkInput } from '../io/input.js';
 import { stopwatch, withProgress } from '../io/progress.js';
+import { FORMATS } from '../load/formats.js';
 import { anyStatus } from '../replicas.js';
 
 /** The options for loading a file, and those for --from. */
@@ -17,23 +18,6 @@ const OF_FROM = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'
 const LINES_MAX = 2 ** 31 - 1;
 
 const PATIENCE_MS = 60_000;
-
-const FORMATS = [
-  'auto',
-  'jsonl',
-  'json',
-  'csv',
-  'tsv',
-  'env',
-  'yaml',
-  'toml',
-  'ini',
-  'etcd',
-  'consul',
-  'etcd-text',
-  'consul-text',
-] as const;
-export type LoadFormat = (typeof FORMATS)[number];
 
 const has = {
   file: maybe('the file; - reads stdin'),

@@ -13,7 +13,7 @@ import {
   whyNoUtf8,
 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
-import type { LoadFormat } from '../commands/load.js';
+import type { LoadFormat } from './formats.js';
 import type { Encoding } from '../io/bytes.js';
 import { readLines } from '../io/input.js';
 import { entriesOf, isBad, KEYS_ONLY, type LoadItem, type Path, readEntry, type Setting } from './entry.js';

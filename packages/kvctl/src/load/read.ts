@@ -5,7 +5,7 @@
 import { readPlainText, TextError } from '@kvd/protocol';
 import { extname } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { LoadFormat } from '../commands/load.js';
+import type { LoadFormat } from './formats.js';
 import type { Encoding } from '../io/bytes.js';
 import { convert } from '../io/input.js';
 import { entriesOf, isBad, type LineNote, type LoadItem, type Setting } from './entry.js';

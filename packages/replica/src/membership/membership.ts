@@ -39,6 +39,8 @@ import { surveyOf } from './survey.js';
 
 /** A replica that is to lead may take this share of the request's time to catch up. */
 const CATCH_UP_SHARE = 0.6;
+/** A replica that was removed ends within so many reports. */
+const LEAVING_REPORTS = 20;
 /** A step that has to wait is traced once in this many reports. */
 const SAY_EVERY = 50;
 /** One report in this many goes to everybody, if anything was written since the last one that did. */
@@ -54,6 +56,8 @@ export class Membership {
     readonly asked: Pending | null;
   } | null = null;
   private doneSlot: Slot = 0;
+  /** The last tick at which each incarnation was a member. */
+  private readonly namedAt = new Map<string, number>();
   private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
   /**
    * The round that was confirmed last when this replica last looked. A leader without a newer one dismisses
@@ -99,6 +103,8 @@ export class Membership {
     this.guard.tick();
     this.wasNamed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
     this.standing.tick();
+    for (const { incarnation } of node.history.latest?.configuration.members ?? [])
+      this.namedAt.set(incarnation, this.ticks);
     this.lead();
     this.ticksSinceReport += 1;
     if (this.ticksSinceReport > this.standing.reportTicks) this.report();
@@ -249,6 +255,14 @@ export class Membership {
     if (!isPhase1Quorum(latest.configuration, votes)) return;
     this.doneSlot = latest.slot;
     this.tracer.event('info', 'members-change-done', { slot: latest.slot });
+  }
+
+  /** Was it a member a moment ago? Then it does not wait to be added, though it still runs. */
+  isLeaving(incarnation: string): boolean {
+    return (
+      this.ticks - (this.namedAt.get(incarnation) ?? Number.NEGATIVE_INFINITY) <
+      LEAVING_REPORTS * this.standing.reportTicks
+    );
   }
 
   /** Tells connected replicas that are no members any more to stop. */

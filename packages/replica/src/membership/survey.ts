@@ -10,6 +10,7 @@ export interface Surveyed {
   readonly isDone: boolean;
   readonly standing: Standing;
   noteOn(id: ReplicaId): string;
+  isLeaving(incarnation: string): boolean;
 }
 
 export function surveyOf(
@@ -30,7 +31,9 @@ export function surveyOf(
     readmit: host.options.readmit ?? 'auto',
     tolerance: toleranceOf(configuration, (identity) => membership.standing.whyMute(identity)),
     members: configuration.members.map((member) => memberReport(member, membership, host)),
-    waiting: waitingOf(membership.standing, host),
+    waiting: waitingOf(membership.standing, host).filter(
+      ({ incarnation }) => !membership.isLeaving(incarnation),
+    ),
     steps: steps.map(planned),
     message,
   };
