@@ -127,7 +127,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
     await live.evaluate("location.hash = '#/learn'");
     await live.getByRole('link', { name: 'playground' }).click();
     await live.getByRole('button', { name: 'Put: replica 2' }).click();
-    await live.getByText('Accept blue in slot 2').first().waitFor();
+    await live.getByRole('region', { name: 'Messages' }).getByText('Accept blue in slot 2').first().waitFor();
   });
   t.same(complaints, []);
 });

@@ -40,7 +40,7 @@ export async function runCli(
     unshield(args);
     const context = contextOf(args);
     try {
-      exitCode = (await row.run(context, args, { runCli, kvdFlags })) ?? EXIT.done;
+      exitCode = (await row.run(context, args, { shell, kvdFlags })) ?? EXIT.done;
     } catch (error) {
       throw withHint(error, context);
     }
@@ -157,4 +157,8 @@ function withPlainHelp(cli: Argv): Argv {
   const { usageConfiguration } = cli as unknown as Record<string, (configuration: object) => void>;
   usageConfiguration?.call(cli, { 'hide-types': true });
   return cli;
+}
+
+async function shell(context: Context): Promise<ExitCode> {
+  return (await import('../commands/shell.js')).shell(context, runCli);
 }

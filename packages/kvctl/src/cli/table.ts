@@ -18,9 +18,9 @@ export type Args<K extends Kinds> = {
   readonly [N in keyof K as Camel<N>]: K[N] extends Kind<infer T> ? T : never;
 };
 
-/** `runCli` is for the shell, `kvdFlags` are the words after -- of `kvctl cluster up`. */
+/** `shell` knows all commands, so no row may import it. `kvdFlags` are the words after -- of `kvctl cluster up`. */
 export interface Parts {
-  readonly runCli: RunCommand;
+  readonly shell: (context: Context) => Promise<ExitCode>;
   readonly kvdFlags: readonly string[] | undefined;
 }
 

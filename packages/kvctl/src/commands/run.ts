@@ -51,7 +51,7 @@ export const SCRIPTS: Rows = {
     about: 'type commands one by one',
     uses: [...READS_KEYS, ...CHANGES],
     more: 'Without a terminal it reads commands from stdin. HELP lists them.',
-    run: async (context, _, { runCli }) => (await import('./shell.js')).shell(context, runCli),
+    run: (context, _, { shell }) => shell(context),
   }),
 };
 
