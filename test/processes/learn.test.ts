@@ -12,7 +12,11 @@ interface Lesson {
   readonly title: string;
   readonly moments: readonly {
     readonly sentence: string;
-    readonly question: { readonly answers: readonly string[]; readonly right: number } | null;
+    readonly question: {
+      readonly answers: readonly string[];
+      readonly right: number;
+      readonly fails: readonly string[];
+    } | null;
   }[];
 }
 

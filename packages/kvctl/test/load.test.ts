@@ -1,6 +1,6 @@
 /** Tests which entries `kvctl load` finds in files as people and programs write them. */
 import t, { type Test } from 'tap';
-import type { LoadFormat } from '../src/commands/load.js';
+import type { LoadFormat } from '../src/load/formats.js';
 import { type Encoding, parseBytes } from '../src/io/bytes.js';
 import { readEntries } from '../src/load/read.js';
 

@@ -111,8 +111,14 @@ test('LIMITS has the limits of the code', async (t) => {
     key: [kib(protocol.KEY_BYTES_MAX)],
     value: [kib(protocol.VALUE_BYTES_MAX)],
     transaction: [kib(protocol.REQUEST_BYTES_MAX)],
-    'its compares': [`${count(protocol.TXN_COMPARES_MAX)} of keys`, `${protocol.TXN_RANGE_COMPARES_MAX} of ranges`],
-    'keys in compared ranges': [`${count(protocol.RANGE_COMPARE_KEYS_MAX)} in one`, `${count(protocol.TXN_COMPARED_KEYS_MAX)} in all`],
+    'its compares': [
+      `${count(protocol.TXN_COMPARES_MAX)} of keys`,
+      `${protocol.TXN_RANGE_COMPARES_MAX} of ranges`,
+    ],
+    'keys in compared ranges': [
+      `${count(protocol.RANGE_COMPARE_KEYS_MAX)} in one`,
+      `${count(protocol.TXN_COMPARED_KEYS_MAX)} in all`,
+    ],
     'operations in a branch': [count(protocol.TXN_OPERATIONS_MAX), `${protocol.TXN_RANGES_MAX} on ranges`],
     'what the gets of a transaction return': [
       kib(protocol.TXN_RESULT_BYTES_MAX),

@@ -63,7 +63,7 @@ test('whoever asks often costs the other replicas one question', async (t) => {
   const members = [1, 2].map((id) => ({ id, connected: true }));
   const hour = new PastHour({
     nowMs: () => nowMs,
-    tally: () => ({ changes: 0, reads: 0, boundsMs: [1], times: [0, 0] }),
+    tally: () => ({ changes: 0, reads: 0, failed: 0, boundsMs: [1], times: [0, 0] }),
     disk: () => null,
     clock: { after: (_, callback) => (queueMicrotask(callback), { cancel: () => undefined }) },
     leadership: () => ({}) as never,
@@ -76,4 +76,27 @@ test('whoever asks often costs the other replicas one question', async (t) => {
   nowMs += 2_000;
   await hour.json();
   t.equal(questions, 2);
+});
+
+test('what a replica has answered outlives it at the others', async (t) => {
+  let [nowMs, changes] = [1_800_000_000_000, 0];
+  const members = [1, 2].map((id) => ({ id, connected: true }));
+  const hourOf = (
+    id: number,
+    tellOwner: (to: number, topic: string, body: Uint8Array) => boolean,
+  ): PastHour =>
+    new PastHour({
+      nowMs: () => nowMs,
+      tally: () => ({ changes, reads: 0, failed: 0, boundsMs: [], times: [] }),
+      disk: () => null,
+      clock: { after: () => ({ cancel: () => undefined }) },
+      leadership: () => ({}) as never,
+      isDiskFull: () => false,
+      replica: { status: () => ({ id, members }) as never, tellOwner, slowMs: 0 },
+    });
+  const survivor = hourOf(2, () => false);
+  const leader = hourOf(1, (_, topic, body) => (survivor.onOwnerMessage(1, topic, body), true));
+  [nowMs, changes] = [nowMs + 15_000, 7];
+  leader.onChange();
+  t.match(await survivor.json(), { replicas: [{ id: 2 }], lostRows: [{ changes: 7 }] });
 });

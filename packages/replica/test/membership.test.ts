@@ -394,7 +394,7 @@ test('a removed replica is dismissed when the change is done, and not before', (
   t.ok(dismissals() > 0);
   t.equal(stage.proposed.length, 2, 'now the next one');
   stage.ask(null);
-  t.match(stage.answer, { waiting: { length: 0 } }, 'nobody is advised to add it again');
+  t.same(stage.report.waiting, [], 'nobody is advised to add it again');
   t.end();
 });
 

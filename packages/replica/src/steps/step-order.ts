@@ -92,9 +92,12 @@ export class StepOrder<S extends ToldStep> {
       // A replica that was restarted gives the names of requests again. A slot has one history.
       if (this.#told.has(name) && step.slot !== undefined) continue;
       this.#told.set(name, moment);
-      // What was shown already may belong to an earlier request of this name, minutes ago.
-      for (const effect of this.#early.get(name) ?? [])
-        if (effect.shownMs === null || step.ballot !== undefined) this.#clocks.compare(moment, effect);
+      // Steps that were shown without their cause long ago are of an earlier request of this name.
+      const isLate = ({ shownMs }: Moment): boolean =>
+        shownMs !== null && Math.abs(step.at - shownMs) > 2 * PATIENCE_MS;
+      if (step.request !== undefined)
+        this.#early.set(name, this.#early.get(name)?.filter((each) => !isLate(each)) ?? []);
+      for (const effect of this.#early.get(name) ?? []) this.#clocks.compare(moment, effect);
     }
     const queue = this.#queues.get(replica) ?? [];
     queue.push({ step, moment, causes, names, heardMs });
