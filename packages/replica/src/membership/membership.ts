@@ -56,8 +56,9 @@ export class Membership {
     readonly asked: Pending | null;
   } | null = null;
   private doneSlot: Slot = 0;
-  /** The last tick at which each incarnation was a member. */
-  private readonly namedAt = new Map<string, number>();
+  private readonly everNamed = new Set<string>();
+  /** The last tick at which a change was not done. */
+  private changingAt = 0;
   private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
   /**
    * The round that was confirmed last when this replica last looked. A leader without a newer one dismisses
@@ -104,7 +105,8 @@ export class Membership {
     this.wasNamed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
     this.standing.tick();
     for (const { incarnation } of node.history.latest?.configuration.members ?? [])
-      this.namedAt.set(incarnation, this.ticks);
+      this.everNamed.add(incarnation);
+    if (!this.isDone) this.changingAt = this.ticks;
     this.lead();
     this.ticksSinceReport += 1;
     if (this.ticksSinceReport > this.standing.reportTicks) this.report();
@@ -260,8 +262,8 @@ export class Membership {
   /** Was it a member a moment ago? Then it does not wait to be added, though it still runs. */
   isLeaving(incarnation: string): boolean {
     return (
-      this.ticks - (this.namedAt.get(incarnation) ?? Number.NEGATIVE_INFINITY) <
-      LEAVING_REPORTS * this.standing.reportTicks
+      this.everNamed.has(incarnation) &&
+      this.ticks - this.changingAt < LEAVING_REPORTS * this.standing.reportTicks
     );
   }
 
