@@ -38,14 +38,15 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
     const pass = (type: string, from: number, to: number): string =>
       `Let through: ${type} from ${from} to ${to}`;
     const buttons = [
-      ...[
-        'Put: replica 1',
-        'Stand: replica 2',
-        pass('prepare', 2, 3),
-        pass('promise', 3, 2),
-        pass('accept', 2, 3),
-      ],
-      ...['Stand: replica 3', pass('prepare', 3, 1), pass('promise', 1, 3), pass('accept', 3, 1)],
+      'Put: replica 1',
+      'Stand: replica 2',
+      pass('prepare', 2, 3),
+      pass('promise', 3, 2),
+      pass('accept', 2, 3),
+      'Stand: replica 3',
+      pass('prepare', 3, 1),
+      pass('promise', 1, 3),
+      pass('accept', 3, 1),
     ];
     for (const name of buttons) await page.getByRole('button', { name, exact: true }).press('Enter');
     t.match(await after(page, 9), twice);

@@ -24,7 +24,7 @@ export function TryLive({ lesson }: { readonly lesson: string }) {
           <Button disabled={isBusy.value} onClick={() => run(trial.run)}>
             {trial.title}
           </Button>{' '}
-          {trial.then} <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
+          {trial.ending} <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
         </p>
       )}
       <Problem text={problem.value} />
@@ -127,7 +127,7 @@ function isBetween(a: number, b: number, sides: Sides): boolean {
 export interface Trial {
   readonly title: string;
   /** How it ends. */
-  readonly then: string;
+  readonly ending: string;
   readonly run: () => Promise<void>;
 }
 
@@ -140,7 +140,7 @@ function trials(): Readonly<Record<string, Trial>> {
   if (leader === 0 || first === 0) return {};
   const cutting = (title: string, sides: Sides): Trial => ({
     title,
-    then: 'It mends after 30 s.',
+    ending: 'It mends after 30 s.',
     run: () => cut(sides),
   });
   return {
@@ -151,7 +151,7 @@ function trials(): Readonly<Record<string, Trial>> {
     ),
     'half-accepted': {
       title: `Kill replica ${leader}, the leader`,
-      then: '“Start again” on the page Cluster brings it back.',
+      ending: '“Start again” on the page Cluster brings it back.',
       run: () => inflict({ do: 'kill', replica: leader }),
     },
   };
