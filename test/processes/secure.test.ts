@@ -42,7 +42,10 @@ test('the recipe for three machines works as written', {
   const [port = 0] = await freePorts(1);
   const page = readFileSync(path.join(root, 'docs', 'PRODUCTION.md'), 'utf8');
   const blocks = [...page.matchAll(/^```(?:sh|json)\n([^]*?)^```$/gm)].map(([, block = '']) =>
-    block.replaceAll('10.0.0.', '127.0.0.').replaceAll(':15000', `:${port}`).replace(/^kvctl/gm, 'bin/kvctl'),
+    block
+      .replaceAll('10.0.0.', '127.0.0.')
+      .replaceAll(':15000', `:${port}`)
+      .replace(/^kvctl/gm, 'bin/kvctl'),
   );
   const [certificates = '', configuration = '', use = ''] = blocks;
   t.equal(blocks.length, 3);
