@@ -16,7 +16,8 @@ const PER_1000: Record<number, Counts> = {
     frameBytes: 459_450,
     logSyncs: 3_000,
     logRecords: 9_000,
-    logBytes: 924_000,
+    // A sector of the write-ahead file for each write, and later its records in the database.
+    logBytes: 2_252_460,
     stateSyncs: 12,
     stateRecords: 6_084,
     stateBytes: 1_207_875,

@@ -26,7 +26,7 @@ async function withFailedLog(t: Test): Promise<Cast> {
   const { cluster, leader, follower } = cast;
   const { disk, replica } = cluster.at(follower);
   replica.killRole('acceptor');
-  disk.log?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
+  disk.ahead?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
   cluster.done(cluster.mutate(leader, put('a')));
   cluster.pass(100);
   t.equal(replica.driver.hasFailed, true, 'its log has failed');
@@ -43,8 +43,10 @@ test('a replica whose log has failed counts again only when its log has taken a 
   t.equal(standing.isReachable(member), true);
   t.equal(standing.successor, third);
   // Nobody writes. The log can be read again, but the disk is still full.
-  disk.log?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
-  replica.recoverLog((error) => t.equal(error, null));
+  replica.recoverLog((error) => {
+    t.equal(error, null);
+    disk.log?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
+  });
   await settleAll(cluster);
   cluster.pass(1_000);
   t.equal(replica.driver.hasFailed, true, 'it has tried');

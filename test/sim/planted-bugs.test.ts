@@ -71,6 +71,12 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['a follower answers before it has applied', 'answer-before-apply'],
   ["a watch from now on goes by the replica's own state", 'now-of-its-own'],
   ['a disk that waits is taken for a damaged one', 'silence-is-damage'],
+  ['room of the write-ahead file is used again too early', 'room-reused-early'],
+  ['reads of the log do not see the write-ahead file', 'reads-miss-the-file'],
+  ['a log is verified without its write-ahead file', 'file-left-out'],
+  ['the write-ahead file closes the way back', 'file-before-level'],
+  ['a write of an earlier round is taken for a new one', 'earlier-round-replayed'],
+  ['room that is ready makes a full disk writable', 'file-hides-full-disk'],
 ];
 
 t.test('every bug of the list is planted', async (t) => {

@@ -153,6 +153,13 @@ export class CountedCluster {
       completed: (task) => void this.tasks.push(task),
     });
     this.count(opened.disk.log, 'log');
+    // The write-ahead file is made later, when the cluster has its level.
+    const { stores } = opened.disk;
+    const set = stores.set.bind(stores);
+    stores.set = (name, content) => {
+      if (name === 'ahead') this.count(content, 'log');
+      return set(name, content);
+    };
     this.count(opened.disk.state, 'state');
     return opened;
   }

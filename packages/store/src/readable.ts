@@ -40,13 +40,18 @@ export function steadily<T>(name: string, read: () => T): T {
 }
 
 /** @throws StoreError damaged: the disk cannot read it */
-export function readText(name: string, path: string, encoding: 'utf8' | 'latin1' = 'utf8'): string {
+export function readBytes(name: string, path: string): Buffer {
   return steadily(name, () =>
     withFile(path, 'r', (file) => {
       const bytes = Buffer.alloc(fstatSync(file).size + 1);
-      return bytes.toString(encoding, 0, readFully(file, bytes, 0));
+      return bytes.subarray(0, readFully(file, bytes, 0));
     }),
   );
+}
+
+/** @throws as readBytes */
+export function readText(name: string, path: string, encoding: 'utf8' | 'latin1' = 'utf8'): string {
+  return readBytes(name, path).toString(encoding);
 }
 
 export function withFile<T>(path: string, flags: string, task: (file: number) => T): T {

@@ -8,11 +8,13 @@ import { DATA_BUGS } from './data-bugs.js';
 import { JOB_BUGS } from './job-bugs.js';
 import { MEMBER_BUGS } from './member-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
+import { WRITE_AHEAD_BUGS } from './write-ahead-bugs.js';
 
 /** The bugs that the simulator has to find. */
 export const PLANTED_BUGS: readonly Bug[] = [
   ...CORE_BUGS,
   ...STORAGE_BUGS,
+  ...WRITE_AHEAD_BUGS,
   ...DATA_BUGS,
   ...JOB_BUGS,
   ...MEMBER_BUGS,

@@ -137,8 +137,11 @@ export class VirtualDisk {
   }
 
   failWrites(part: 'log' | 'state', error: 'no-space' | 'io', extent: 'once' | 'always'): void {
-    for (const content of this.contents(part))
+    for (const content of this.contents(part)) {
+      // A disk that stays full takes writes to the write-ahead file, whose room is ready.
+      if (content === this.memory.ahead && error === 'no-space' && extent === 'always') continue;
       content.failWrites(new StoreError(error, `injected: ${error}`), extent);
+    }
   }
 
   failReads(part: 'log' | 'state'): void {
@@ -150,9 +153,9 @@ export class VirtualDisk {
     for (const content of this.contents(part)) content.heal();
   }
 
-  /** The databases that the part consists of. */
+  /** The databases and files that the part consists of. */
   private contents(part: 'log' | 'state'): MemoryContent[] {
-    const names = part === 'log' ? (['log'] as const) : (['state', 'values'] as const);
+    const names = part === 'log' ? (['log', 'ahead'] as const) : (['state', 'values'] as const);
     return names.flatMap((name) => this.memory.stores.get(name) ?? []);
   }
 
@@ -183,7 +186,10 @@ export class VirtualDisk {
   /** Removes the last writes, as if they had never been synced. */
   loseTail(part: 'log' | 'state', batches: number): void {
     this.isTampered = true;
-    for (const content of this.contents(part)) content.loseTail(batches);
+    const contents = this.contents(part);
+    // The log's database and its write-ahead file lose theirs independently.
+    if (part === 'log') contents[batches % contents.length]?.loseTail(batches);
+    else for (const content of contents) content.loseTail(batches);
     if (part === 'log') this.hasLostTail = true;
   }
 
@@ -209,6 +215,11 @@ export class VirtualDisk {
     }
     const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(where * records.length)];
+    if (record !== undefined && record.content === memory.ahead) {
+      // Only the side file tells a flipped bit in the last write from a torn write.
+      if (!this.isSideCurrent) return false;
+      this.hasLostTail = true;
+    }
     return record?.content.corrupt(record.key, Math.floor(within * 4096)) === true;
   }
 

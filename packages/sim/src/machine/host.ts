@@ -13,11 +13,13 @@ import {
   type MemoryProcessPorts,
   type OpenedDirectory,
   openMemoryDirectory,
+  WRITE_AHEAD_LEVEL,
 } from '@kvd/store';
 import { judgeSentFrame } from '../judges/sent-frames.js';
 import { safety } from '../judges/violation.js';
 import { Dialler } from '../network/dialler.js';
 import type { Station } from '../network/station.js';
+import { writeAsAtLevel } from '../bugs/write-ahead-bugs.js';
 import type { PartOwner } from '../parts.js';
 import type { Fuse, WritesAtCrash } from '../plan/plan.js';
 import { describeFrame } from '../run/describe.js';
@@ -320,6 +322,8 @@ export class Host implements Station {
       if (!this.disk.isTampered)
         throw safety('false-alarm', `it found a fault on a disk that is whole: ${what}`);
     }
+    if (this.level < WRITE_AHEAD_LEVEL && this.disk.memory.ahead !== undefined)
+      throw safety('older', `replica ${id} has a write-ahead file, which its release does not read`);
     const { recovered } = opened.log;
     world.votes.onOpened(recovered);
     world.rollbacks.onOpened(
@@ -345,6 +349,8 @@ export class Host implements Station {
     };
     this.dialler.set(options.founding ?? options.contacts ?? []);
     observeLog(opened.log, opened.identity, this.storageOwner(), world);
+    // A rare bug is sought without the write-ahead file, so that its seed does not depend on the file's rounds.
+    if ('seed' in parts) writeAsAtLevel(opened.log, 0);
     parts.log?.(opened.log, owner);
     const ports: ReplicaPorts = {
       log: opened.log,
@@ -394,6 +400,7 @@ export class Host implements Station {
     return {
       id: this.id,
       durableThrough: () => this.state?.durableThrough ?? 0,
+      disk: this.disk,
       reloading: (isUnderWay) => {
         if (isUnderWay) this.world.settle();
         if (life === this.life) this.asyncWork += isUnderWay ? 1 : -1;

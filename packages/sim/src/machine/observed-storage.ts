@@ -1,7 +1,10 @@
 /** Makes the stores of a process show the judges every write, load and applied slot. */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/replica';
+import { StoreError } from '@kvd/store';
+import { safety } from '../judges/violation.js';
 import { MARK } from '../run/journal.js';
+import type { VirtualDisk } from './disk.js';
 import type { Surroundings } from './surroundings.js';
 
 /** Where the judges look on. */
@@ -12,6 +15,7 @@ export interface StorageOwner {
   readonly id: number;
   /** The slot through which its state is on disk. */
   durableThrough(): number;
+  readonly disk: VirtualDisk;
   /** The process begins (true) or ends (false) reading its log anew, which is asynchronous. */
   reloading(isUnderWay: boolean): void;
 }
@@ -20,7 +24,16 @@ export function observeLog(log: LogStore, identity: Identity, owner: StorageOwne
   const { journal, votes } = world;
   const { id } = owner;
   const write = log.write.bind(log);
+  const read = log.read.bind(log);
   const reload = log.reload.bind(log);
+  log.read = (from, through, bytesMax, done) =>
+    read(from, through, bytesMax, (error, entries) => {
+      world.guard(() => {
+        if (error instanceof StoreError && error.kind === 'damaged' && !owner.disk.isTampered)
+          throw safety('false-alarm', `replica ${id} read damage on a disk that is whole: ${error.message}`);
+      });
+      done(error, entries);
+    });
   log.write = (batch, done) => {
     journal.say(id, () => `writes ${describePersist(batch)}`);
     write(batch, (error, marker) => {
@@ -29,7 +42,12 @@ export function observeLog(log: LogStore, identity: Identity, owner: StorageOwne
         error === null ? `write ${marker} is on disk` : `a write failed: ${error.message}`,
       );
       // The judges hear of it before the writer itself.
-      if (error === null) world.guard(() => votes.onWritten(identity, batch, owner.durableThrough()));
+      if (error === null)
+        world.guard(() => {
+          if (owner.disk.memory.log?.isRefusing === true)
+            throw safety('full-disk', `replica ${id} votes on a disk that refused its log`);
+          votes.onWritten(identity, batch, owner.durableThrough());
+        });
       done(error, marker);
     });
   };

@@ -53,6 +53,8 @@ export class MemoryContent {
   private readonly undo: Undo[][] = [];
   /** Readers that still show earlier content. */
   private readonly views = new Set<View>();
+  /** True from a write that was refused for good until the disk is healed. */
+  isRefusing = false;
   private writeFault: WriteFault | null = null;
   private readFault: Error | null = null;
 
@@ -109,6 +111,7 @@ export class MemoryContent {
   }
 
   heal(): void {
+    this.isRefusing = false;
     this.writeFault = null;
     this.readFault = null;
   }
@@ -129,7 +132,8 @@ export class MemoryContent {
 
   takeWriteFault(): WriteFault | null {
     const fault = this.writeFault;
-    if (fault?.extent !== 'always') this.writeFault = null;
+    this.isRefusing = fault?.extent === 'always';
+    if (!this.isRefusing) this.writeFault = null;
     return fault;
   }
 

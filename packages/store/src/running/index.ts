@@ -31,6 +31,7 @@ export {
 export type { Repair } from './directory/repairs.js';
 export { decodeRevisions } from './history/history-records.js';
 export type { KeysHash, KeysHashQuery } from './history/keys-hash.js';
+export { type AheadFile, DiskAheadFile, writesIn } from './log/ahead-file.js';
 export { formatLogOps, freshLog, type LoadedLog, loadLog } from './log/log-loader.js';
 export {
   CONFIGURATIONS_KEY,
@@ -46,6 +47,7 @@ export {
 export { type DurableMark, OrderedLogStore } from './log/log-store.js';
 export { DiskSideFile, formatSide } from './log/side-file.js';
 export { PLAIN_SCAN } from './state/key-range.js';
+export { WRITE_AHEAD_LEVEL, WriteAhead } from './log/write-ahead.js';
 export {
   checkRecord,
   entryOf,

@@ -54,7 +54,7 @@ function memoryRig(): Rig & { readonly content: MemoryContent; readonly side: Me
   const store = new MemoryStore(content);
   const side = new MemorySideFile(formatSide(1));
   const verify = (done: (error: Error | null, result: void) => void): void =>
-    verifyLogPart(new MemoryStore(content), side, done);
+    verifyLogPart(new MemoryStore(content), side, undefined, done);
   return { content, store, side, log: new OrderedLogStore({ store, side, verify }, freshLog(IDENTITY)) };
 }
 
@@ -63,7 +63,7 @@ const write = (log: OrderedLogStore, batch: Persist): Promise<number> =>
 const reload = (log: OrderedLogStore): Promise<RecoveredLog> =>
   call<RecoveredLog>((done) => log.reload(done));
 const verify = ({ store, side }: Rig): Promise<void> =>
-  call<void>((done) => verifyLogPart(store, side, done));
+  call<void>((done) => verifyLogPart(store, side, undefined, done));
 const read = (log: OrderedLogStore, from: number, through: number, bytesMax = 1e6): Promise<LogEntry[]> =>
   call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
 const slotsOf = (entries: readonly LogEntry[]): number[] => entries.map(({ slot }) => slot);
@@ -432,7 +432,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     const torn = await LevelStore.open(copy, options);
     // This write was never acknowledged: the side file does not have its number.
     const side = new MemorySideFile(acknowledged.side);
-    await call<void>((done) => verifyLogPart(torn, side, done));
+    await call<void>((done) => verifyLogPart(torn, side, undefined, done));
     const loaded = await call<LoadedLog | null>((done) => loadLog(torn, done));
     const slots = slotsOf(loaded?.recovered.accepted ?? []);
     const whole = slots.length === 2;
@@ -442,7 +442,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     else lost += 1;
     // With the newer side file the write counts as acknowledged, so its loss must be noticed.
     const ahead = new MemorySideFile(readFileSync(sidePath));
-    const verdict = call<void>((done) => verifyLogPart(torn, ahead, done));
+    const verdict = call<void>((done) => verifyLogPart(torn, ahead, undefined, done));
     if (whole) await verdict;
     else await t.rejects(verdict, /was acknowledged/);
     await call<void>((done) => torn.close(done));

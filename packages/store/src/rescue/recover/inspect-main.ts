@@ -11,13 +11,13 @@ import { encodeConfigurations, encodeLogEntry } from '@kvd/replica';
 import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { levelOptions } from '../../running/index.js';
+import { DiskAheadFile, levelOptions } from '../../running/index.js';
 import { asStoreError } from '../../errors.js';
 import { LevelStore } from '../../leveldb/index.js';
 import { ALIVE_MS, type Finding } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
 import { RecoverError } from './recover-error.js';
-import { salvageLog } from './salvage.js';
+import { salvageAhead, salvageLog } from './salvage.js';
 import { siftState } from './sift.js';
 
 const [copy = '', task, argument = '', end] = process.argv.slice(2);
@@ -45,6 +45,7 @@ async function copyFrom(directory: string): Promise<void> {
 
 async function salvage(fromSlot: number): Promise<void> {
   const store = await openAnyhow('log');
+  await salvageAhead(store, new DiskAheadFile(join(copy, 'log')));
   await new Promise<void>((resolve) => {
     salvageLog(
       store,

@@ -4,8 +4,10 @@
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
+import { asPromise } from '../../as-promise.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
 import {
+  type AheadFile,
   CONFIGURATIONS_KEY,
   entryKey,
   HEAD_KEY,
@@ -15,6 +17,7 @@ import {
   unsealEntry,
   unsealHead,
   unsealIdentity,
+  writesIn,
 } from '../../running/index.js';
 
 export interface Salvaged {
@@ -22,6 +25,13 @@ export interface Salvaged {
   readonly promised: Ballot | null;
   readonly chosenThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
+}
+
+/** Adds to the database of a private copy the later writes that are whole in its write-ahead file. */
+export async function salvageAhead(store: OrderedStore, file: AheadFile): Promise<void> {
+  const last = tryRead(store, HEAD_KEY, (record) => unsealHead(record).marker) ?? 0;
+  const ops = writesIn(file.read() ?? Buffer.of(), last).flatMap(([, some]) => some ?? []);
+  if (ops.length > 0) await asPromise<void>((done) => store.batch(ops, done));
 }
 
 /** `onEntry` gets the readable entries from `fromSlot` on, in order. The disk may end them early. */

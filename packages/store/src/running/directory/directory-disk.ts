@@ -4,6 +4,7 @@
  */
 import type { Incarnation } from '@kvd/paxos';
 import type { CompactableStore, OrderedStore } from '../../database/ordered-store.js';
+import type { AheadFile } from '../log/ahead-file.js';
 import type { SideFile } from '../log/side-file.js';
 
 export type StorePart = 'log' | 'state';
@@ -11,7 +12,7 @@ export type StorePart = 'log' | 'state';
 /**
  * The parts of a data directory:
  *
- *     log                the database of the log
+ *     log                the database of the log, and its write-ahead file
  *     state, values      the databases of the state (state-store.ts)
  *     acknowledged       the side file (side-file.ts)
  *     identity.json      whose directory it is (identity-file.ts)
@@ -63,9 +64,13 @@ export interface DirectoryDisk {
   createSide(bytes: Buffer): void;
   /** @throws StoreError damaged */
   openSide(): SideFile;
+  aheadFile(): AheadFile;
   /** Syncs the list of files in the directory. */
   sync(): void;
-  /** Verifies parts, for as long as it takes. Their databases must be closed. @throws DirectoryError locked; StoreError */
+  /**
+   * Verifies parts, for as long as it takes. Their databases must be closed. Afterwards that of a whole log has all
+   * that its write-ahead file has. @throws DirectoryError locked; StoreError
+   */
   verify(parts: readonly StorePart[]): Promise<Verdict>;
   /** To be called before anything is condemned. @throws StoreError away: nothing is known about the data */
   mustAnswer(): Promise<void>;

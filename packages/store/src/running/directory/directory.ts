@@ -353,12 +353,21 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
   };
   let written = identity;
   /** Synced before the log holds anything that a program of a lower level cannot read. */
-  const noteLevel = (level: number): void => {
-    if (level <= written.level) return;
-    written = { ...written, format: FORMAT_VERSION, level };
-    disk.writeText('identity.json', encodeIdentity(written));
+  const noteLevel = (level: number): number => {
+    if (level > written.level) {
+      const raised = { ...written, format: FORMAT_VERSION, level };
+      disk.writeText('identity.json', encodeIdentity(raised));
+      written = raised;
+    }
+    return written.level;
   };
-  const logParts = { store: parts.logStore, side: disk.openSide(), verify, noteLevel };
+  const logParts = {
+    store: parts.logStore,
+    side: disk.openSide(),
+    ahead: disk.aheadFile(),
+    verify,
+    noteLevel,
+  };
   const log = new OrderedLogStore(logParts, parts.loaded);
   const state =
     parts.state === null

@@ -5,7 +5,6 @@ import {
   chmodSync,
   closeSync,
   existsSync,
-  fsyncSync,
   linkSync,
   mkdirSync,
   openSync,
@@ -13,7 +12,6 @@ import {
   renameSync,
   rmSync,
   statSync,
-  writeFileSync,
   writeSync,
 } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
@@ -21,8 +19,10 @@ import { setTimeout } from 'node:timers/promises';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { asStoreError, DirectoryError, damaged, StoreError } from '../../errors.js';
 import { LevelStore, type LevelStoreOptions } from '../../leveldb/index.js';
+import { type AheadFile, DiskAheadFile } from '../log/ahead-file.js';
 import { DiskSideFile, type SideFile } from '../log/side-file.js';
 import { readText } from '../../readable.js';
+import { syncDirectory, writeSynced } from '../../synced-files.js';
 import { StateStore } from '../state/state-store.js';
 import type { Patience } from '../verify/reader-process.js';
 import { mustAnswer, untilItAnswers, verifyInChild } from '../verify/verify-child.js';
@@ -199,6 +199,10 @@ export class FileDisk implements DirectoryDisk {
     return new DiskSideFile(this.path('acknowledged'));
   }
 
+  aheadFile(): AheadFile {
+    return new DiskAheadFile(this.path('log'));
+  }
+
   sync(): void {
     syncDirectory(this.name);
   }
@@ -320,16 +324,6 @@ export function makeDirectory(path: string, mode = PRIVATE): void {
   syncDirectory(dirname(path));
 }
 
-function writeSynced(path: string, bytes: Buffer): void {
-  const fd = openSync(path, 'w');
-  try {
-    writeFileSync(fd, bytes);
-    fsyncSync(fd);
-  } finally {
-    closeSync(fd);
-  }
-}
-
 /** Fills a file, or leaves none behind. */
 function fillFile(path: string, bytes: number): void {
   const fd = openSync(path, 'w');
@@ -340,15 +334,6 @@ function fillFile(path: string, bytes: number): void {
   } catch (error) {
     rmSync(path, { force: true });
     throw error;
-  } finally {
-    closeSync(fd);
-  }
-}
-
-function syncDirectory(path: string): void {
-  const fd = openSync(path, 'r');
-  try {
-    fsyncSync(fd);
   } finally {
     closeSync(fd);
   }

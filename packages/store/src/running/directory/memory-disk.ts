@@ -5,8 +5,9 @@
  */
 import type { Identity, Incarnation } from '@kvd/paxos';
 import { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from '../../database/memory-store.js';
-import type { OrderedStore } from '../../database/ordered-store.js';
+import { ALL_KEYS, type OrderedStore, type StoreOp } from '../../database/ordered-store.js';
 import { asStoreError, DirectoryError, StoreError } from '../../errors.js';
+import { type AheadFile, SECTOR_BYTES } from '../log/ahead-file.js';
 import { formatLogOps, freshLog } from '../log/log-loader.js';
 import { OrderedLogStore } from '../log/log-store.js';
 import { formatSide, MemorySideFile } from '../log/side-file.js';
@@ -23,9 +24,13 @@ import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './direc
 /** The values of the state have a database of their own (state-store.ts). */
 export type Database = StorePart | 'values';
 
+/** Few, so that simulations see many rounds. */
+const AHEAD_SECTORS = 16;
+
 /** A disk with one data directory. Tests damage it through its public fields. */
 export class MemoryDisk {
-  readonly stores = new Map<Database, MemoryContent>();
+  /** `ahead` is the write-ahead file, with a record for each sector. */
+  readonly stores = new Map<Database | 'ahead', MemoryContent>();
   readonly texts = new Map<Part, string>();
   /** The side file; null if there is none. */
   side: Buffer | null = null;
@@ -35,6 +40,10 @@ export class MemoryDisk {
 
   get log(): MemoryContent | undefined {
     return this.stores.get('log');
+  }
+
+  get ahead(): MemoryContent | undefined {
+    return this.stores.get('ahead');
   }
 
   /** The state without the values that are stored apart. */
@@ -118,7 +127,7 @@ export function createMemoryLog(identity: Identity, schedule: Schedule = schedul
   const side = new MemorySideFile(formatSide(loaded.recovered.marker));
   const store = new MemoryStore(content, schedule);
   const verify = (done: (error: Error | null, result: void) => void): void => {
-    verifyLogPart(new MemoryStore(content, schedule), side, done);
+    verifyLogPart(new MemoryStore(content, schedule), side, undefined, done);
   };
   return new OrderedLogStore({ store, side, verify }, loaded);
 }
@@ -133,6 +142,13 @@ export function createMemoryState(
   return new KvState(new MemoryStore(content, schedule), freshState(), options);
 }
 
+function sectorOps(sectors: Buffer, position: number): StoreOp[] {
+  return Array.from({ length: sectors.length / SECTOR_BYTES }, (_, i) => ({
+    key: Buffer.of(position / SECTOR_BYTES + i),
+    value: sectors.subarray(i * SECTOR_BYTES, (i + 1) * SECTOR_BYTES),
+  }));
+}
+
 function isDatabase(part: Part): part is Database {
   return part === 'log' || part === 'state' || part === 'values';
 }
@@ -143,6 +159,8 @@ class MemoryProcess implements DirectoryDisk {
   private readonly opened: MemoryStore[] = [];
   /** How many reads the disk has answered. */
   private answers = 0;
+  /** What a crash leaves of the write to the write-ahead file that is under way. */
+  private torn: readonly StoreOp[] = [];
 
   constructor(
     private readonly disk: MemoryDisk,
@@ -153,6 +171,7 @@ class MemoryProcess implements DirectoryDisk {
 
   crash(): void {
     for (const store of this.opened) store.crash();
+    if (this.torn.length > 0) this.disk.ahead?.apply(this.torn);
   }
 
   exists(part: Part): boolean {
@@ -176,6 +195,8 @@ class MemoryProcess implements DirectoryDisk {
 
   remove(parts: readonly Part[]): void {
     for (const part of parts) {
+      // The write-ahead file lies in the folder of the log.
+      if (part === 'log') this.disk.stores.delete('ahead');
       if (isDatabase(part)) this.disk.stores.delete(part);
       else if (part === 'acknowledged') this.disk.side = null;
       else this.disk.texts.delete(part);
@@ -211,14 +232,14 @@ class MemoryProcess implements DirectoryDisk {
     });
   }
 
-  private database(name: Database, createIfMissing: boolean): MemoryStore {
+  private database(name: Database | 'ahead', createIfMissing: boolean): MemoryStore {
     let content = this.disk.stores.get(name);
     if (content === undefined) {
       if (!createIfMissing) throw new StoreError('damaged', `${name} does not exist`);
       content = new MemoryContent();
       this.disk.stores.set(name, content);
     }
-    const schedule = this.schedules[name === 'log' ? 'log' : 'state'];
+    const schedule = this.schedules[name === 'log' || name === 'ahead' ? 'log' : 'state'];
     const store = new MemoryStore(content, (task, kind) =>
       schedule(() => {
         this.answers += 1;
@@ -236,6 +257,35 @@ class MemoryProcess implements DirectoryDisk {
   openSide(): MemorySideFile {
     if (this.disk.side === null) throw new StoreError('damaged', 'the side file is missing');
     return new MemorySideFile(this.disk.side);
+  }
+
+  aheadFile(): AheadFile {
+    const bytes = AHEAD_SECTORS * SECTOR_BYTES;
+    let open: MemoryStore | null = null;
+    return {
+      bytes,
+      read: () => {
+        const sectors = this.disk.ahead?.slice(ALL_KEYS);
+        return sectors === undefined ? null : Buffer.concat(sectors.map(([, sector]) => sector));
+      },
+      make: () => {
+        const content = new MemoryContent();
+        content.apply(sectorOps(Buffer.alloc(bytes), 0));
+        this.disk.stores.set('ahead', content);
+      },
+      write: (sectors, position, done) => {
+        // A crash leaves every sector but the first, and of that one the envelope.
+        this.torn = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
+        open ??= this.database('ahead', false);
+        open.batch(sectorOps(sectors, position), (error) => {
+          this.torn = [];
+          done(error, undefined);
+        });
+      },
+      close: () => {
+        open = null;
+      },
+    };
   }
 
   sync(): void {}
@@ -282,7 +332,13 @@ class MemoryProcess implements DirectoryDisk {
           end(true);
         });
       watch(this.answers);
-      this.checkParts(parts, reports).then(() => end(false), reject);
+      this.checkParts(parts, reports).then(
+        () => end(false),
+        (error: Error) => {
+          isOver = true;
+          reject(error);
+        },
+      );
     });
   }
 
@@ -301,7 +357,7 @@ class MemoryProcess implements DirectoryDisk {
       const store = part === 'log' ? this.database('log', false) : await this.stateStore(false, false);
       await asPromise<void>((done) => {
         if (part === 'state') verifyStatePart(store, true, done);
-        else verifyLogPart(store, { read: () => this.openSide().read() }, done);
+        else verifyLogPart(store, { read: () => this.openSide().read() }, this.aheadFile(), done);
       });
       return null;
     } catch (error) {

@@ -87,7 +87,7 @@ export function loadLog(
     store.defer(() => done(failure, null));
   };
   try {
-    const { marker: last, head } = unsealHead(required(store, HEAD_KEY, 'head'));
+    const { marker: last, head } = readHead(store);
     readSeries(store, head, onMarker, (error, series) => {
       if (error !== null || series === null) return done(error, null);
       try {
@@ -115,6 +115,18 @@ export function loadLog(
   } catch (error) {
     fail(error);
   }
+}
+
+/** The head, with the number of the last write. @throws StoreError damaged */
+export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
+  return unsealHead(required(store, HEAD_KEY, 'head'));
+}
+
+/** The damage of a log that ends before `acknowledged`, the number in the side file; null if it does not. */
+export function lostEnd({ recovered: { marker } }: LoadedLog, acknowledged: MarkerNumber): Error | null {
+  return marker < acknowledged
+    ? damaged(`marker ${acknowledged} was acknowledged, but the log ends with ${marker}`)
+    : null;
 }
 
 /** Decodes the entry in `pair`. @throws StoreError damaged: the entry's marker did not write it */

@@ -1,6 +1,7 @@
 /**
  * Keys and records of the log's database:
  *
+ *     a          exists once there is a write-ahead file (ahead-file.ts)
  *     c          configurations
  *     e + slot   what was accepted in the slot
  *     h          the head: promised ballot, chosenThrough, cutThrough; written with every batch

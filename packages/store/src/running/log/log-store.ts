@@ -1,7 +1,7 @@
 /**
  * The acceptor's log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log").
- * Each write is one atomic, synced batch with a numbered marker, and only one is under way at a time. kvd
- * uses it on LevelDB, the simulator in memory.
+ * Each write is atomic and synced (write-ahead.ts) and has a numbered marker. Only one is under way at a time.
+ * kvd uses it on LevelDB, the simulator in memory.
  *
  * It must never acknowledge a write before the sync, never write after an error until it was reloaded, and
  * never repair what it reads.
@@ -16,17 +16,20 @@ import {
   type Slot,
 } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/replica';
+import { keyText } from '../../bytes/bytes.js';
 import { sealedCrc } from '../../bytes/sealed.js';
 import type { CompactableStore, Pair, StoreOp } from '../../database/ordered-store.js';
 import { Reclaimer } from '../../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../../errors.js';
-import { checkedEntry, type LoadedLog, loadLog } from './log-loader.js';
+import type { AheadFile } from './ahead-file.js';
+import { checkedEntry, type LoadedLog, loadLog, lostEnd } from './log-loader.js';
 import {
   CONFIGURATIONS_KEY,
   entryKey,
   HEAD_KEY,
   type Head,
   IDENTITY_KEY,
+  keyNumber,
   markerKey,
   sealConfigurations,
   sealEntry,
@@ -38,17 +41,20 @@ import {
 } from './log-records.js';
 import type { MarkerSeries } from './marker-series.js';
 import type { SideFile } from './side-file.js';
+import { WriteAhead } from './write-ahead.js';
 
 export interface LogParts {
   readonly store: CompactableStore;
   readonly side: SideFile;
+  /** Without it, every write goes to the database. */
+  readonly ahead?: AheadFile;
   /** Verifies the closed database as a start does. Called by a reload after a failed write. */
   readonly verify: (done: Done<void>) => void;
   /**
-   * Called before a configuration is written. Notes its level in the identity file, where an older program
-   * looks before it opens the log.
+   * Called before each write, with the level of its configurations. Notes that in the identity file, where an older
+   * program looks before it opens the log. Returns the level that the file has.
    */
-  readonly noteLevel?: (level: number) => void;
+  readonly noteLevel?: (level: number) => number;
   /**
    * Removed entries may take this much room on disk, plus half of what the log took after the last
    * compaction. Default: 64 MiB.
@@ -72,6 +78,7 @@ export class OrderedLogStore implements LogStore {
   /** State after the last successful write. */
   durable: DurableMark;
   private readonly parts: LogParts;
+  private ahead: WriteAhead;
   private head: Head;
   private series: MarkerSeries;
   private configurations: readonly ConfigurationAt[];
@@ -91,6 +98,7 @@ export class OrderedLogStore implements LogStore {
 
   constructor(parts: LogParts, loaded: LoadedLog) {
     this.parts = parts;
+    this.ahead = new WriteAhead(parts.store, parts.ahead);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.head = loaded.head;
@@ -122,17 +130,17 @@ export class OrderedLogStore implements LogStore {
       done(this.poison, 0);
     };
     try {
-      this.parts.noteLevel?.(levelIn(batch));
+      const level = this.parts.noteLevel?.(levelIn(batch)) ?? 0;
       const { ops, head } = this.plan(batch);
       const marker = this.series.last;
-      store.batch(ops, (error) => {
+      const hasCut = head.cutThrough > this.head.cutThrough;
+      const written = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
           side.write(marker);
         } catch (thrown) {
           return fail(thrown);
         }
-        const hasCut = head.cutThrough > this.head.cutThrough;
         this.head = head;
         this.durable = { chosenThrough: head.chosenThrough, configurations: this.configurations };
         this.writeEnded();
@@ -140,7 +148,10 @@ export class OrderedLogStore implements LogStore {
         // compacted.
         if (hasCut) this.reclaimRoom(head.cutThrough);
         done(null, marker);
-      });
+      };
+      // A cut goes to the database at once: it is to free room, and readers do not look for removals in the file.
+      if (hasCut) this.ahead.endRound(marker, ops, level, written);
+      else this.ahead.write(marker, ops, level, written);
     } catch (error) {
       store.defer(() => fail(error));
     }
@@ -168,6 +179,7 @@ export class OrderedLogStore implements LogStore {
     }
     const mustHaveThrough = Math.min(throughSlot, this.head.chosenThrough);
     const reader = store.range({ gte: entryKey(fromSlot), lt: entryKey(throughSlot + 1) });
+    const { waiting } = this.ahead;
     const entries: LogEntry[] = [];
     let bytes = 0;
     let full = false;
@@ -180,6 +192,17 @@ export class OrderedLogStore implements LogStore {
       bytes += record.length;
       return true;
     };
+    /** Takes the next entries as long as the write-ahead file has them. They are newer than the database's. */
+    const takeWaiting = (): boolean => {
+      for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
+        const op = waiting.get(keyText(entryKey(slot)));
+        if (!op?.value) break;
+        if (!take([op.key, op.value])) return false;
+      }
+      return true;
+    };
+    const takeStored = (pair: Pair): boolean =>
+      keyNumber(pair[0]) < fromSlot + entries.length || (take(pair) && takeWaiting());
     const end = (error: Error | null): void => {
       reader.close();
       const next = fromSlot + entries.length;
@@ -192,7 +215,7 @@ export class OrderedLogStore implements LogStore {
       reader.next(64, (error, pairs) => {
         if (error !== null) return end(error);
         try {
-          if (pairs.length === 0 || !pairs.every(take)) return end(null);
+          if (!takeWaiting() || pairs.length === 0 || !pairs.every(takeStored)) return end(null);
         } catch (thrown) {
           return end(asStoreError(thrown));
         }
@@ -229,12 +252,14 @@ export class OrderedLogStore implements LogStore {
       this.poison ??= new StoreError('closed', 'the log is closed');
       this.parts.store.close((error) => {
         this.parts.side.close();
+        this.parts.ahead?.close();
         done(error, undefined);
       });
     });
   }
 
   private adopt(loaded: LoadedLog): void {
+    this.ahead = new WriteAhead(this.parts.store, this.parts.ahead);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.head = loaded.head;
@@ -247,35 +272,26 @@ export class OrderedLogStore implements LogStore {
   /** Closes the database, verifies it if a write had failed, opens it again and loads it. */
   private reopen(done: Done<LoadedLog | null>): void {
     this.reclaimer.stop();
-    const { store, side, verify } = this.parts;
+    const { store, side, ahead, verify } = this.parts;
     const suspicious = this.poison !== null;
-    const open = (): void => {
-      store.open((error) => {
-        if (error !== null) return done(error, null);
-        loadLog(store, (failure, loaded) => {
-          if (failure !== null || loaded === null) return done(failure, null);
-          try {
-            const acknowledged = side.read();
-            if (acknowledged > loaded.recovered.marker) {
-              return done(
-                damaged(
-                  `marker ${acknowledged} was acknowledged, but the log ends with ${loaded.recovered.marker}`,
-                ),
-                null,
-              );
-            }
-          } catch (thrown) {
-            return done(asStoreError(thrown), null);
-          }
-          done(null, loaded);
-        });
+    const unlessFailed =
+      (next: () => void): Done<void> =>
+      (error) =>
+        error === null ? next() : done(error, null);
+    const load = (): void =>
+      loadLog(store, (failure, loaded) => {
+        if (loaded === null) return done(failure, null);
+        try {
+          const lost = lostEnd(loaded, side.read());
+          if (lost !== null) throw lost;
+        } catch (thrown) {
+          return done(asStoreError(thrown), null);
+        }
+        done(null, loaded);
       });
-    };
-    store.close((error) => {
-      if (error !== null) return done(error, null);
-      if (!suspicious) return open();
-      verify((failure) => (failure === null ? open() : done(failure, null)));
-    });
+    const open = (): void => store.open(unlessFailed(() => this.ahead.replay(unlessFailed(load))));
+    ahead?.close();
+    store.close(unlessFailed(() => (suspicious ? verify(unlessFailed(open)) : open())));
   }
 
   /** The operations of a batch. Also adds its marker to the series. */
@@ -334,12 +350,12 @@ export class OrderedLogStore implements LogStore {
     for (const entry of batch.entries) add(entry);
     const { oldest, slots } = this.series;
     if (number - oldest <= MARKERS_SLACK + 2 * slots) return records;
-    const record = this.parts.store.get(markerKey(oldest));
+    const record = this.ahead.get(markerKey(oldest));
     if (record === undefined) throw damaged(`marker ${oldest} is missing`);
     for (const slot of unsealMarker(markerKey(oldest), record).slots) {
       if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
       const key = entryKey(slot);
-      const value = this.parts.store.get(key);
+      const value = this.ahead.get(key);
       if (value === undefined) throw damaged(`slot ${slot} is missing`);
       add(checkedEntry(this.series, [key, value]));
     }

@@ -2,10 +2,11 @@
  * Finds out whether a disk is there. An error of reading in one place is damage. When there are errors everywhere, the
  * disk is away, and nothing is known about the data.
  */
-import { fsyncSync, readdirSync, readSync, rmSync, writeSync } from 'node:fs';
+import { readdirSync, readSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { asStoreError, StoreError } from '../../errors.js';
 import { isUnreadable, withFile } from '../../readable.js';
+import { writeSynced } from '../../synced-files.js';
 
 const BYTE = Buffer.alloc(1);
 
@@ -39,10 +40,7 @@ function problemOf(task: () => boolean): string | null {
 }
 
 function syncFile(path: string): boolean {
-  withFile(path, 'w', (file) => {
-    writeSync(file, BYTE);
-    fsyncSync(file);
-  });
+  writeSynced(path, BYTE);
   rmSync(path);
   return true;
 }

@@ -8,7 +8,7 @@ import type { Done } from '@kvd/replica';
 import { sealedCrc } from '../../bytes/sealed.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
-import { checkedEntry, loadLog } from '../log/log-loader.js';
+import { checkedEntry, loadLog, lostEnd } from '../log/log-loader.js';
 import { entryKey, type Marker } from '../log/log-records.js';
 
 /** The entries of one write: as its marker names them, and as they were found. */
@@ -37,12 +37,8 @@ export function verifyLog(
     (error, loaded) => {
       if (error !== null || loaded === null) return done(error, null);
       const { series, recovered } = loaded;
-      if (recovered.marker < acknowledged) {
-        return done(
-          damaged(`marker ${acknowledged} was acknowledged, but the log ends with ${recovered.marker}`),
-          null,
-        );
-      }
+      const lost = lostEnd(loaded, acknowledged);
+      if (lost !== null) return done(lost, null);
       let found = 0;
       const range = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
       forEachPair(

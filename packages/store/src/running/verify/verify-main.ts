@@ -23,6 +23,7 @@ import {
   stateWasChecked,
   checkTables,
 } from '../../leveldb/index.js';
+import { DiskAheadFile } from '../log/ahead-file.js';
 import { DiskSideFile } from '../log/side-file.js';
 import { asPromise } from '../../as-promise.js';
 import { checkReadable, isUnreadable } from '../../readable.js';
@@ -79,7 +80,7 @@ async function verifyPart(part: StorePart): Promise<void> {
     : LevelStore.open(folder, levelOptions('log')));
   await asPromise<void>((done) => {
     if (part === 'state') verifyStatePart(store, isWhole, done);
-    else verifyLogPart(store, { read: readSide }, done);
+    else verifyLogPart(store, { read: readSide }, new DiskAheadFile(folder), done);
   });
   await new Promise<void>((resolve) => store.close(() => resolve()));
   if (isWhole) stateWasChecked(folder);

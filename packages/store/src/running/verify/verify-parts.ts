@@ -5,11 +5,19 @@
 import type { Done } from '@kvd/replica';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { asStoreError } from '../../errors.js';
+import type { AheadFile } from '../log/ahead-file.js';
 import type { SideFile } from '../log/side-file.js';
+import { WriteAhead } from '../log/write-ahead.js';
 import { loadState, scrubState } from '../state/state-loader.js';
 import { verifyLog } from './verify-log.js';
 
-export function verifyLogPart(store: OrderedStore, side: Pick<SideFile, 'read'>, done: Done<void>): void {
+/** First completes the database from the write-ahead file, as LevelDB does from its own when it is opened. */
+export function verifyLogPart(
+  store: OrderedStore,
+  side: Pick<SideFile, 'read'>,
+  ahead: AheadFile | undefined,
+  done: Done<void>,
+): void {
   let acknowledged: number;
   try {
     acknowledged = side.read();
@@ -17,7 +25,10 @@ export function verifyLogPart(store: OrderedStore, side: Pick<SideFile, 'read'>,
     store.defer(() => done(asStoreError(error), undefined));
     return;
   }
-  verifyLog(store, acknowledged, (error) => done(error, undefined));
+  new WriteAhead(store, ahead).replay((failure) => {
+    if (failure !== null) return done(failure, undefined);
+    verifyLog(store, acknowledged, (error) => done(error, undefined));
+  });
 }
 
 /** `whole`: also reads every record and compares the content hash. Takes longer the larger the state is. */

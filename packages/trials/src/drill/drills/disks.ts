@@ -10,6 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import path from 'node:path';
+import { request } from '../cluster/http.js';
 import { type DrillRow, NotHere, rounds } from '../drill.js';
 import { staleScan } from '../load/drill-client.js';
 import { SHARED_PREFIX } from '../load/workload.js';
@@ -105,9 +106,10 @@ export const DISKS: readonly DrillRow[] = [
       const filler = path.join(diskOf(stage), 'filler');
       stage.inject(`the disk of replica ${victim} fills up`);
       // Again and again: the replica first gives up its reserve, and may free more.
-      await stage.untilState(victim, 'says that its log has no room', ({ role }) => {
+      await stage.until(`replica ${victim} says that its log has no room`, async () => {
         fill(filler);
-        return role === 'stopped';
+        await writeLarge(stage, victim);
+        return stage.cluster.areAll(({ role }) => role === 'stopped', [victim]);
       });
       stage.check('it says that its disk is full', true, `replica ${victim} votes on nothing`);
       await stage.pause(400, 1_000);
@@ -208,7 +210,8 @@ async function flipBits(stage: Stage, id: number, part: 'state' | 'log'): Promis
   const directory = path.join(dataDir, part);
   let file = '';
   let bytes = 0;
-  await stage.until(`replica ${id} has written to its ${part}`, () => {
+  await stage.until(`replica ${id} has written to its ${part}`, async () => {
+    if (part === 'log') await writeLarge(stage, id);
     const files = readdirSync(directory)
       .filter((name) => name.endsWith('.log'))
       .map((name) => path.join(directory, name));
@@ -229,6 +232,16 @@ async function flipBits(stage: Stage, id: number, part: 'state' | 'log'): Promis
   }
   writeFileSync(file, content);
   stage.restart(id);
+}
+
+/**
+ * Makes a replica write to the database of its log, which gets small writes only now and then. The put is large and
+ * changes nothing, since its condition is false.
+ */
+async function writeLarge(stage: Stage, id: number): Promise<void> {
+  const [other = id] = stage.others(id);
+  const put = { method: 'PUT', path: '/v1/kv/never?if_revision=1', body: 'x'.repeat(CHUNK.length) };
+  await request(stage.cluster.address(other), put, 1_000);
 }
 
 function sizeOf(file: string): number {

@@ -1,0 +1,240 @@
+/** The write-ahead file in real data directories: when it is used, what a start makes of it, and who else reads it. */
+import type { LogEntry, Persist } from '@kvd/paxos';
+import { cpSync, existsSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t, { type Test, test } from 'tap';
+import {
+  MemoryDisk,
+  type OpenedDirectory,
+  openDirectory,
+  openMemoryDirectory,
+  openRecovery,
+  StoreError,
+  WRITE_AHEAD_LEVEL,
+} from '../../src/index.js';
+import { SECTOR_BYTES, sectorsOf, writesIn } from '../../src/running/log/ahead-file.js';
+import { formatSide } from '../../src/running/log/side-file.js';
+import {
+  BALLOT,
+  batch,
+  call,
+  entry,
+  INCARNATION,
+  persist,
+  put,
+  randomFrom,
+  scratch,
+  text,
+} from '../helpers.js';
+
+const REQUEST = { replicaId: 1, founding: '1=127.0.0.1:1', reserve: false };
+const CLUSTER = 'cd'.repeat(16);
+
+const write = ({ log }: OpenedDirectory, batch: Persist): Promise<number> =>
+  call<number>((done) => log.write(batch, done));
+const read = ({ log }: OpenedDirectory, from: number, through: number, bytesMax = 1e7): Promise<LogEntry[]> =>
+  call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
+const contents = (entries: readonly LogEntry[]): string[] =>
+  entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
+const fileOf = (path: string): string => join(path, 'log', 'AHEAD');
+const numbersIn = (path: string): number[] =>
+  writesIn(readFileSync(fileOf(path)), 0).map(([number]) => number);
+const inMemory = (disk: MemoryDisk): Promise<OpenedDirectory> =>
+  openMemoryDirectory(disk, { ...REQUEST, newIncarnation: () => INCARNATION });
+
+/** The write of a founding configuration of this level, in slot 1. */
+function founding({ identity }: OpenedDirectory, level = WRITE_AHEAD_LEVEL): Persist {
+  const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
+  const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
+  const entries = [{ ...entry(1, ''), value: { type: 'configuration' as const, configuration } }];
+  return { entries, promised: BALLOT, chosenThrough: 1, configurations: [{ slot: 1, configuration }] };
+}
+
+function change(file: string, edit: (bytes: Buffer) => void): void {
+  const bytes = readFileSync(file);
+  edit(bytes);
+  writeFileSync(file, bytes);
+}
+
+const flip = (path: string, sector: number): void =>
+  change(fileOf(path), (bytes) =>
+    bytes.writeUInt8(bytes.readUInt8(sector * SECTOR_BYTES + 40) ^ 1, sector * SECTOR_BYTES + 40),
+  );
+
+/**
+ * A closed directory whose database has the writes 1 and 2. Only the file has 3 and 4, a sector each, and 5, which
+ * takes three. They are votes for slots 2 to 4.
+ */
+const template = join(scratch(t), 'data');
+t.before(async () => {
+  const opened = await openDirectory(template, REQUEST);
+  await write(opened, founding(opened));
+  for (const [slot, value] of [
+    [2, 'a'],
+    [3, 'b'],
+    [4, 'c'.repeat(1000)],
+  ] as const)
+    await write(opened, persist([{ ...entry(slot, ''), value: batch([put(`k${slot}`, value)]) }]));
+  opened.setClusterId(CLUSTER);
+  await opened.close();
+});
+
+function used(owner: Test): string {
+  const path = join(scratch(owner), 'data');
+  cpSync(template, path, { recursive: true });
+  return path;
+}
+
+async function start(path: string): Promise<{ slots: number[]; setAside: string }> {
+  const opened = await openDirectory(path, REQUEST);
+  await opened.close();
+  return { slots: opened.log.recovered.accepted.map(({ slot }) => slot), setAside: opened.setAside.join() };
+}
+
+test('there is no file until the identity file has the level, so an older release can come back', async (t) => {
+  const path = scratch(t);
+  const opened = await openDirectory(path, REQUEST);
+  await write(opened, founding(opened, WRITE_AHEAD_LEVEL - 1));
+  await write(opened, persist([entry(2, 'a')]));
+  t.equal(existsSync(fileOf(path)), false);
+  await write(opened, founding(opened));
+  t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), { level: WRITE_AHEAD_LEVEL });
+  t.same(numbersIn(path), [], 'the write that notes the file goes to the database');
+  const number = await write(opened, persist([entry(3, 'b')]));
+  t.same(numbersIn(path), [number]);
+  await opened.close();
+});
+
+test('a start has what only the file had, and a copy of the directory has it too', async (t) => {
+  const path = used(t);
+  t.same(numbersIn(path), [3, 4, 5]);
+  t.same(await start(path), { slots: [2, 3, 4], setAside: '' });
+  change(fileOf(path), (bytes) => bytes.fill(0));
+  t.same(await start(path), { slots: [2, 3, 4], setAside: '' }, 'the first start gave it to the database');
+});
+
+test('a torn last write is dropped if it was not acknowledged, and its number is not written there again', async (t) => {
+  const path = used(t);
+  flip(path, 3);
+  writeFileSync(join(path, 'acknowledged'), formatSide(4));
+  const opened = await openDirectory(path, REQUEST);
+  t.same([opened.setAside, opened.log.recovered.marker], [[], 4]);
+  const before = readFileSync(fileOf(path));
+  t.equal(await write(opened, persist([entry(4, 'd'.repeat(1000))])), 5);
+  t.ok(readFileSync(fileOf(path)).equals(before));
+  await opened.close();
+  t.same(await start(path), { slots: [2, 3, 4], setAside: '' });
+});
+
+const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = [
+  ['a bit flips in the last write', (path) => flip(path, 3), /marker 5 was acknowledged/],
+  [
+    'a bit flips in an earlier write, and the side file is behind',
+    (path) => {
+      flip(path, 1);
+      writeFileSync(join(path, 'acknowledged'), formatSide(1));
+    },
+    /write 4 is missing/,
+  ],
+  [
+    'the file is gone, and the side file is behind',
+    (path) => {
+      rmSync(fileOf(path));
+      writeFileSync(join(path, 'acknowledged'), formatSide(1));
+    },
+    /the write-ahead file is missing/,
+  ],
+  ['the file is cut short', (path) => truncateSync(fileOf(path), 4096), /has 4096 bytes/],
+];
+
+for (const [name, inflict, reason] of DAMAGES) {
+  test(`the log is set aside when ${name}`, async (t) => {
+    const path = used(t);
+    inflict(path);
+    const had = existsSync(fileOf(path));
+    t.match((await start(path)).setAside, reason);
+    t.equal(existsSync(fileOf(join(path, 'set-aside', '1-log-damaged'))), had, 'with its file');
+    t.equal(existsSync(fileOf(path)), false);
+  });
+}
+
+test('a recovery reads the file, also of a damaged log, and leaves it as it is', async (t) => {
+  const planOf = async (path: string): Promise<unknown> => {
+    const before = readFileSync(fileOf(path));
+    const recovery = await openRecovery([path], { scratch: scratch(t) });
+    await recovery.close();
+    t.ok(readFileSync(fileOf(path)).equals(before));
+    return recovery.plan.directories[0];
+  };
+  t.match(await planOf(used(t)), { logDamage: null, accepted: 3 });
+  const damaged = used(t);
+  flip(damaged, 1);
+  t.match(await planOf(damaged), { logDamage: /write 4 is missing/, accepted: 3 }, 'slots 1, 2 and 4');
+});
+
+test('a value that looks like the sector of a later write is not taken for one', (t) => {
+  const forged = sectorsOf(9, [{ key: Buffer.from('h'), value: null }]);
+  for (let shift = 0; shift < SECTOR_BYTES; shift += 1) {
+    const value = Buffer.concat([Buffer.alloc(shift), forged]);
+    if (writesIn(sectorsOf(3, [{ key: Buffer.from('e'), value }]), 3).length > 0) t.fail(`at ${shift}`);
+  }
+  t.equal(writesIn(forged, 3).length, 1);
+  t.end();
+});
+
+test('once the database was refused room, nothing is accepted until it has some', async (t) => {
+  const disk = new MemoryDisk();
+  const opened = await inMemory(disk);
+  await write(opened, founding(opened));
+  disk.log?.failWrites(new StoreError('no-space', 'full'), 'always');
+  await write(opened, persist([entry(2, 'small')]));
+  await t.rejects(write(opened, persist([entry(3, 'large'.repeat(1000))])), {
+    name: 'StoreError',
+    kind: 'no-space',
+  });
+  await t.rejects(
+    call((done) => opened.log.reload(done)),
+    { name: 'StoreError', kind: 'no-space' },
+  );
+  await t.rejects(write(opened, persist([entry(3, 'small')])), { name: 'StoreError', kind: 'no-space' });
+  disk.log?.heal();
+  await call((done) => opened.log.reload(done));
+  await write(opened, persist([entry(3, 'later')]));
+  t.same(contents(await read(opened, 2, 9)), ['small', 'later']);
+});
+
+test('reads see the latest of both, through many rounds, cuts, reloads and starts', async (t) => {
+  const seed = Math.floor(Math.random() * 2 ** 31);
+  t.comment(`seed ${seed}`);
+  const random = randomFrom(seed);
+  const below = (n: number): number => Math.floor(random() * n);
+  for (const isReal of [false, true]) {
+    const [disk, path] = [new MemoryDisk(), scratch(t)];
+    const open = (): Promise<OpenedDirectory> => (isReal ? openDirectory(path, REQUEST) : inMemory(disk));
+    let opened = await open();
+    await write(opened, founding(opened));
+    const values = ['', 'configuration'];
+    let cutThrough = 0;
+    for (let step = 1; step <= 600; step += 1) {
+      // One of the last slots again, or the next one.
+      const slot = Math.max(2, values.length - below(3));
+      values[slot] = `${step} ${'x'.repeat(random() < 0.01 ? 40_000 : below(isReal ? 8000 : 700))}`;
+      const chosenThrough = Math.max(1, values.length - 4);
+      if (step % 150 === 0) cutThrough = chosenThrough - 20;
+      await write(opened, persist([entry(slot, values[slot])], { chosenThrough, cutThrough }));
+      if (step % 170 === 0) await call((done) => opened.log.reload(done));
+      if (step % 290 === 0) {
+        await opened.close();
+        opened = await open();
+      }
+      const from = Math.max(cutThrough + 1, values.length - 1 - below(12));
+      const through = from + below(12);
+      const bytesMax = random() < 0.3 ? 2000 : 1e7;
+      const found = contents(await read(opened, from, through, bytesMax));
+      const wanted = values.slice(from, bytesMax === 2000 ? from + Math.max(1, found.length) : through + 1);
+      if (found.join() !== wanted.join()) return void t.fail(`step ${step}: slots ${from} to ${through}`);
+    }
+    t.same(opened.setAside, []);
+    await opened.close();
+  }
+});
