@@ -1,8 +1,34 @@
 import type { Done } from '@kvd/replica';
+import type { OrderedStore, StoreOp } from './database/ordered-store.js';
+import { damaged } from './errors.js';
 
 /** Turns an operation that ends with a callback into a promise. */
 export function asPromise<T>(start: (done: Done<T>) => void): Promise<T> {
   return new Promise((resolve, reject) => {
     start((error, result) => (error === null ? resolve(result) : reject(error)));
   });
+}
+
+export function closed(open: Pick<OrderedStore, 'close'>): Promise<void> {
+  return asPromise((done) => open.close(done));
+}
+
+/** Writes the operations as one batch, if there are any. */
+export async function writeAll(store: OrderedStore, ops: readonly StoreOp[]): Promise<void> {
+  if (ops.length > 0) await asPromise<void>((done) => store.batch(ops, done));
+}
+
+/** What `load` finds in the store. A store that cannot be loaded is closed. @throws StoreError */
+export async function loadFrom<T>(
+  store: OrderedStore,
+  load: (store: OrderedStore, done: Done<T | null>) => void,
+): Promise<T> {
+  try {
+    const loaded = await asPromise<T | null>((done) => load(store, done));
+    if (loaded === null) throw damaged('it could not be loaded');
+    return loaded;
+  } catch (error) {
+    await closed(store);
+    throw error;
+  }
 }

@@ -17,12 +17,12 @@ export interface LogDriverHandler {
 export class LogDriver {
   readonly replicaId: ReplicaId;
   /** Number of the last synced write. */
-  marker: MarkerNumber;
+  marker: MarkerNumber = 0;
   /** The log holds every chosen value through this slot, except those that were cut. */
-  chosenThrough: Slot;
-  cutThrough: Slot;
+  chosenThrough: Slot = 0;
+  cutThrough: Slot = 0;
   /** The slot of the last cut that came with a snapshot. */
-  installedThrough: Slot;
+  installedThrough: Slot = 0;
   /**
    * Did the last write work? A log that was reloaded after a failure has to show it first: it can be read on a
    * full disk, too.
@@ -39,12 +39,8 @@ export class LogDriver {
     private readonly log: LogStore,
     private readonly handler: LogDriverHandler,
   ) {
-    const { recovered } = log;
-    this.replicaId = recovered.identity.replicaId;
-    this.marker = recovered.marker;
-    this.chosenThrough = recovered.chosenThrough;
-    this.cutThrough = recovered.cutThrough;
-    this.installedThrough = recovered.installedThrough ?? 0;
+    this.replicaId = log.recovered.identity.replicaId;
+    this.adopt(log.recovered);
   }
 
   get hasFailed(): boolean {
@@ -99,7 +95,7 @@ export class LogDriver {
     this.log.reload((error, recovered) => {
       this.reloading = false;
       if (error) this.setFailed();
-      else this.afterReload(recovered);
+      else this.adopt(recovered);
       for (const done of waiting) done(error, recovered);
       const { held } = this;
       this.held = null;
@@ -108,7 +104,7 @@ export class LogDriver {
     });
   }
 
-  private afterReload(recovered: RecoveredLog): void {
+  private adopt(recovered: RecoveredLog): void {
     this.failed = false;
     this.marker = recovered.marker;
     this.chosenThrough = recovered.chosenThrough;

@@ -13,7 +13,7 @@ import {
 } from '../database/ordered-store.js';
 import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError } from '../errors.js';
-import { asPromise } from '../as-promise.js';
+import { writeAll } from '../as-promise.js';
 import { removeCopies } from './level-copy.js';
 import { type Database, databaseAt, type LevelStoreOptions, type Tables } from './level-database.js';
 import { closedError, LevelRangeReader } from './level-reader.js';
@@ -64,7 +64,7 @@ export class LevelStore implements CompactableStore {
   }
 
   private async putInOrder(parted: readonly StoreOp[]): Promise<void> {
-    if (parted.length > 0) await asPromise<void>((done) => this.batch(parted, done));
+    await writeAll(this, parted);
     if (this.options.passesOver !== true) noteInOrder(this.location);
   }
 

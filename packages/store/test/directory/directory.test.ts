@@ -842,14 +842,14 @@ async function crashAt(
 
 test('a crash while a directory is set aside and formatted again keeps its owner and cluster', async (t) => {
   const asWritten = { replicaId: 1, founding: null };
-  for (const method of ['writeText', 'openStore', 'createSide', 'setReserve'] as const) {
+  for (const method of ['writeText', 'openLog', 'createSide', 'setReserve'] as const) {
     const path = join(scratch(t), 'data');
     const first = await openDirectory(path, { ...REQUEST, witness: true });
     first.setClusterId(CLUSTER);
     first.condemnLog('it forgot a promise');
     await first.close();
     // At createSide and setReserve the log is already open, and only the end of a process would unlock it.
-    if (method === 'writeText' || method === 'openStore') await crashAt(path, asWritten, method);
+    if (method === 'writeText' || method === 'openLog') await crashAt(path, asWritten, method);
     else await crashInChild(path, method);
     const opened = await openDirectory(path, asWritten);
     t.match(opened, { isNew: true, clusterId: CLUSTER, foundingList: FOUNDING, mayFound: false }, method);
@@ -864,14 +864,14 @@ test('a crash while a directory is set aside and formatted again keeps its owner
 });
 
 test('a crash while a state is dropped keeps the dropped state', async (t) => {
-  for (const times of [0, 1]) {
+  for (const method of ['writeText', 'openState'] as const) {
     const { path } = await used(t);
     const opened = await openDirectory(path, REQUEST);
     opened.condemnState("its hash is not the majority's");
     await opened.close();
     // The start crashes once before it has written anything, and once after it dropped the state and before
     // it made a new one.
-    await crashAt(path, REQUEST, times === 0 ? 'writeText' : 'openStore', times);
+    await crashAt(path, REQUEST, method);
     for (let start = 0; start < 2; start += 1) {
       const again = await openDirectory(path, REQUEST);
       t.equal(again.state.appliedThrough, 0);

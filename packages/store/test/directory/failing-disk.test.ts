@@ -116,7 +116,7 @@ test('a start on a full disk uses the room of the reserve', async (t) => {
   const path = join(scratch(t), 'data');
   await (await openDirectory(path, REQUEST)).close();
   const reserve = join(path, 'reserve');
-  for (const step of ['verify', 'openStore'] as const) {
+  for (const step of ['verify', 'openLog'] as const) {
     const disk = new FileDisk(path);
     disk.setReserve(true);
     const real = disk[step].bind(disk) as (...args: unknown[]) => Promise<unknown>;

@@ -1,41 +1,35 @@
 /** Opens the parts of a private copy of a data directory (private-copy.ts). */
-import type { Done } from '@kvd/replica';
-import { join } from 'node:path';
-import type { OrderedStore } from '../../database/ordered-store.js';
+import { loadFrom, writeAll } from '../../as-promise.js';
 import {
-  levelOptions,
-  openStateStore,
+  FileDisk,
+  formatStateOps,
   KvState,
   type KvStateOptions,
-  formatStateOps,
-  type LoadedState,
+  loadLog,
   loadState,
+  OrderedLogStore,
 } from '../../running/index.js';
-import { damaged } from '../../errors.js';
-import { LevelStore } from '../../leveldb/index.js';
-import { asPromise } from '../../as-promise.js';
 
-export function openCopy(copy: string, part: 'log'): Promise<LevelStore>;
-export function openCopy(copy: string, part: 'log' | 'state'): Promise<OrderedStore>;
-export function openCopy(copy: string, part: 'log' | 'state'): Promise<OrderedStore> {
-  return part === 'state'
-    ? openStateStore(copy, { createIfMissing: false, mayCreate: true })
-    : LevelStore.open(join(copy, part), levelOptions(part));
+/** The log must have been verified. That gave its database all that its write-ahead file had. */
+export async function openLog(copy: string): Promise<OrderedLogStore> {
+  const disk = new FileDisk(copy);
+  const store = await disk.openLog(false);
+  const loaded = await loadFrom(store, loadLog);
+  // It is never written to, so it is never verified again.
+  return new OrderedLogStore(
+    { store, side: disk.openSide(), verify: (done) => done(null, undefined) },
+    loaded,
+  );
 }
 
 export async function openState(copy: string): Promise<KvState> {
-  return stateOf(await openCopy(copy, 'state'));
+  const store = await new FileDisk(copy).openState(false);
+  return new KvState(store, await loadFrom(store, loadState));
 }
 
 /** Makes an empty state in `directory`. */
 export async function createState(directory: string, options?: KvStateOptions): Promise<KvState> {
-  const store = await openStateStore(directory, { createIfMissing: true, mayCreate: true });
-  await asPromise<void>((done) => store.batch(formatStateOps(), done));
-  return stateOf(store, options);
-}
-
-async function stateOf(store: OrderedStore, options?: KvStateOptions): Promise<KvState> {
-  const loaded = await asPromise((done: Done<LoadedState | null>) => loadState(store, done));
-  if (loaded === null) throw damaged('the state could not be loaded');
-  return new KvState(store, loaded, options);
+  const store = await new FileDisk(directory).openState(true);
+  await writeAll(store, formatStateOps());
+  return new KvState(store, await loadFrom(store, loadState), options);
 }

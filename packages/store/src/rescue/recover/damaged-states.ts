@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { levelOptions, type Patience } from '../../running/index.js';
 import { LevelStore } from '../../leveldb/index.js';
-import { asPromise } from '../../as-promise.js';
+import { closed } from '../../as-promise.js';
 import { openState } from './copies.js';
 import { siftCopy } from './inspect-child.js';
 import type { Survivor } from './inspect.js';
@@ -71,6 +71,6 @@ async function withSifted<T>(copy: string, work: (sifted: LevelStore) => Promise
   try {
     return await work(sifted);
   } finally {
-    await asPromise<void>((done) => sifted.close(done));
+    await closed(sifted);
   }
 }

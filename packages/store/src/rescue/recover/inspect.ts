@@ -12,24 +12,20 @@ import {
   type Slot,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { Done } from '@kvd/replica';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { OrderedStore } from '../../database/ordered-store.js';
 import {
   type DirectoryIdentity,
   decodeIdentity,
-  type LoadedLog,
-  loadLog,
-  type LoadedState,
+  FileDisk,
   loadState,
   type StateHead,
   type Patience,
   verifyInChild,
 } from '../../running/index.js';
-import { asStoreError, DirectoryError, damaged, StoreError } from '../../errors.js';
-import { asPromise } from '../../as-promise.js';
-import { openCopy } from './copies.js';
+import { DirectoryError, StoreError } from '../../errors.js';
+import { closed, loadFrom } from '../../as-promise.js';
+import { openLog } from './copies.js';
 import { salvageCopy } from './inspect-child.js';
 import type { SurvivorLog } from './judge.js';
 import { RecoverError } from './recover-error.js';
@@ -68,18 +64,14 @@ export interface Survivor {
 export async function inspect(directory: string, copy: string, patience: Patience): Promise<Survivor> {
   try {
     const file = readIdentity(copy);
-    const log = await inspectLog(copy, file.identity, patience);
+    const log = await inspectLog(copy, file, patience);
     const state = await inspectState(copy, patience);
     const clusterId =
-      file.identity?.clusterId ||
-      clusterOf(log.configurations) ||
-      clusterOf(state.state?.configurations ?? []);
-    const logDamage = log.logDamage ?? null;
+      file?.clusterId || clusterOf(log.configurations) || clusterOf(state.state?.configurations ?? []);
     return {
       directory,
       copy,
       ...log,
-      logDamage,
       ...state,
       stateMended: null,
       stateCopy: copy,
@@ -136,18 +128,13 @@ type LogPart = Pick<
   'identity' | 'logDamage' | 'promised' | 'chosenThrough' | 'cutThrough' | 'configurations' | 'accepted'
 >;
 
-interface IdentityFile {
-  readonly identity: DirectoryIdentity | null;
-  readonly damage: string | null;
-}
-
-function readIdentity(copy: string): IdentityFile {
+/** Null if the file is missing or damaged. */
+function readIdentity(copy: string): DirectoryIdentity | null {
   const text = readText(copy, 'identity.json');
-  if (text === null) return { identity: null, damage: 'the identity file is missing' };
   try {
-    return { identity: decodeIdentity(text), damage: null };
-  } catch (error) {
-    return { identity: null, damage: asStoreError(error).message };
+    return text === null ? null : decodeIdentity(text);
+  } catch {
+    return null;
   }
 }
 
@@ -171,8 +158,9 @@ async function inspectLog(
   const condemned = readText(copy, 'log-condemned');
   const damage = condemned ?? (await verifyInChild(copy, ['log'], patience)).logDamage;
   if (damage !== null) return { ...nothing, logDamage: damage };
-  const { recovered } = await loadFrom<LoadedLog>(copy, 'log', loadLog);
-  const { identity, promised, chosenThrough, cutThrough, configurations, accepted } = recovered;
+  const log = await openLog(copy);
+  await closed(log);
+  const { identity, promised, chosenThrough, cutThrough, configurations, accepted } = log.recovered;
   const isForeign = named !== null && named.incarnation !== identity.incarnation;
   const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
   return { identity, logDamage, promised, chosenThrough, cutThrough, configurations, accepted };
@@ -187,24 +175,10 @@ async function inspectState(
     readText(copy, 'state-condemned') ??
     (await verifyInChild(copy, ['state'], patience, { task: 'records' })).stateDamage;
   if (stateDamage !== null) return { state: null, stateDamage };
-  const { head } = await loadFrom<LoadedState>(copy, 'state', loadState);
+  const store = await new FileDisk(copy).openState(false);
+  const { head } = await loadFrom(store, loadState);
+  await closed(store);
   return { state: head, stateDamage: null };
-}
-
-/** Loads a part that another process has just verified. */
-async function loadFrom<T>(
-  copy: string,
-  part: 'log' | 'state',
-  load: (store: OrderedStore, done: Done<T | null>) => void,
-): Promise<T> {
-  const store = await openCopy(copy, part);
-  try {
-    const loaded = await asPromise<T | null>((done) => load(store, done));
-    if (loaded === null) throw damaged(`${part}/ could not be loaded`);
-    return loaded;
-  } finally {
-    await new Promise<void>((done) => store.close(() => done()));
-  }
 }
 
 function clusterOf(configurations: readonly ConfigurationAt[]): ClusterId {

@@ -14,7 +14,7 @@ import {
   sealStateHead,
   stateKey,
 } from '../../running/index.js';
-import { asPromise } from '../../as-promise.js';
+import { closed, writeAll } from '../../as-promise.js';
 
 const PAGE_RECORDS = 1024;
 const PAGE_BYTES = 1024 * 1024;
@@ -31,11 +31,11 @@ export async function writeState(
   makeDirectory(directory);
   const store = await openStateStore(directory, { createIfMissing: true, mayCreate: true });
   try {
-    await asPromise<void>((done) => store.batch(formatStateOps(), done));
+    await writeAll(store, formatStateOps());
     const state = new NewState(store);
     return await state.finish(await fill(state));
   } finally {
-    await asPromise<void>((done) => store.close(done));
+    await closed(store);
   }
 }
 
@@ -80,6 +80,6 @@ export class NewState {
     this.ops = [];
     this.bytes = 0;
     this.written += ops.length;
-    await asPromise<void>((done) => this.store.batch(ops, done));
+    await writeAll(this.store, ops);
   }
 }

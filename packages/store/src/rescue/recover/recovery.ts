@@ -8,7 +8,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { asPromise } from '../../as-promise.js';
+import { asPromise, closed } from '../../as-promise.js';
 import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
 import { SLOT_STEP } from '../seed/seed-state.js';
 import { salvageOne, withoutDamagedHistory } from './damaged-states.js';
@@ -55,7 +55,7 @@ export async function openRecovery(
       plan,
       seed: (cluster) => seed(plan, replayed, cluster),
       async close() {
-        if (replayed !== null) await asPromise<void>((done) => replayed.state.close(done));
+        if (replayed !== null) await closed(replayed.state);
         rmSync(place, { recursive: true, force: true });
       },
     };

@@ -5,20 +5,16 @@
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
-import type { Done } from '@kvd/replica';
-import { join } from 'node:path';
 import {
   decodeSlot,
-  loadLog,
-  OrderedLogStore,
-  DiskSideFile,
+  type OrderedLogStore,
   type KvState,
   applyOffline,
   flushOffline,
 } from '../../running/index.js';
 import { damaged } from '../../errors.js';
-import { asPromise } from '../../as-promise.js';
-import { createState, openCopy, openState } from './copies.js';
+import { asPromise, closed } from '../../as-promise.js';
+import { createState, openLog, openState } from './copies.js';
 import type { Survivor } from './inspect.js';
 import type { Judgement } from './judge.js';
 import { RecoverError } from './recover-error.js';
@@ -110,7 +106,7 @@ export async function replay(
     const wallMs = await lastWallMs(logs, survivors, judgement.knownThrough);
     return { state, base, baseSlot, revisions, wallMs, salvaged: null };
   } catch (error) {
-    await asPromise<void>((done) => state.close(done));
+    await closed(state);
     throw error;
   } finally {
     await logs.close();
@@ -143,27 +139,15 @@ class Logs {
   private readonly open = new Map<Survivor, OrderedLogStore>();
 
   async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly LogEntry[]> {
-    const log = this.open.get(survivor) ?? (await this.openLog(survivor));
+    const log = this.open.get(survivor) ?? (await openLog(survivor.copy));
+    this.open.set(survivor, log);
     const entries = await asPromise<LogEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
     if (entries.length === 0) throw damaged(`slot ${from} is missing in the log of ${survivor.directory}`);
     return entries;
   }
 
   async close(): Promise<void> {
-    for (const log of this.open.values()) await asPromise<void>((done) => log.close(done));
-  }
-
-  private async openLog(survivor: Survivor): Promise<OrderedLogStore> {
-    const store = await openCopy(survivor.copy, 'log');
-    const loaded = await asPromise((done: Done<Parameters<Parameters<typeof loadLog>[1]>[1]>) =>
-      loadLog(store, done),
-    );
-    if (loaded === null) throw damaged(`the log of ${survivor.directory} could not be loaded`);
-    const side = new DiskSideFile(join(survivor.copy, 'acknowledged'));
-    // The log needs no verification here: it was verified before, and is never written to.
-    const log = new OrderedLogStore({ store, side, verify: (done) => done(null, undefined) }, loaded);
-    this.open.set(survivor, log);
-    return log;
+    for (const log of this.open.values()) await closed(log);
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
-import { asPromise } from '../../as-promise.js';
+import { writeAll } from '../../as-promise.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
 import {
   type AheadFile,
@@ -31,7 +31,7 @@ export interface Salvaged {
 export async function salvageAhead(store: OrderedStore, file: AheadFile): Promise<void> {
   const last = tryRead(store, HEAD_KEY, (record) => unsealHead(record).marker) ?? 0;
   const ops = writesIn(file.read() ?? Buffer.of(), last).flatMap(([, some]) => some ?? []);
-  if (ops.length > 0) await asPromise<void>((done) => store.batch(ops, done));
+  await writeAll(store, ops);
 }
 
 /** `onEntry` gets the readable entries from `fromSlot` on, in order. The disk may end them early. */

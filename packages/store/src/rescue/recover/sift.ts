@@ -17,7 +17,7 @@ import {
   type Pair,
   type StoreOp,
 } from '../../database/ordered-store.js';
-import { asPromise } from '../../as-promise.js';
+import { asPromise, writeAll } from '../../as-promise.js';
 import {
   checkRecord,
   inlineRecord,
@@ -62,7 +62,7 @@ export async function siftState(
   let ops: Sifted[] = [];
   let bytes = 0;
   const write = async (): Promise<void> => {
-    if (ops.length > 0) await asPromise<void>((done) => target.batch(ops, done));
+    await writeAll(target, ops);
     ops = [];
     bytes = 0;
   };

@@ -128,7 +128,7 @@ async function seedAll(places: readonly string[], request: SeedRequest): Promise
     for (const { disk, identity, witness } of seeds) {
       await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
       if (witness) continue;
-      const store = await disk.openStore('state', true);
+      const store = await disk.openState(true);
       await asPromise<void>((done) => store.batch(formatStateOps(), done));
       states.push(new KvState(store, freshState()));
     }
@@ -158,10 +158,9 @@ async function formatLog(
 ): Promise<void> {
   const loaded = freshLog(identity);
   disk.createSide(formatSide(loaded.recovered.marker));
-  disk.sync();
   // Made now and not with the identity: a crash between two of those would leave a part of the members.
   disk.setReserve(true);
-  const store = await disk.openStore('log', true);
+  const store = await disk.openLog(true);
   await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
   // Only called when a failed log is opened again, which does not happen here.
   const verify = (done: Done<void>): void => done(damaged('a log that is being made'), undefined);

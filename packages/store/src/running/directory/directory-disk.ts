@@ -53,20 +53,21 @@ export interface DirectoryDisk {
   readText(part: Part): string | null;
   /** Writes the whole text or nothing, synced. */
   writeText(part: Part, text: string): void;
+  /** Synced. */
   remove(parts: readonly Part[]): void;
   /** Moves state/ and values/ to state-dropped/, in place of an earlier one, if there is a state. */
   dropState(): void;
   /** Moves `parts` into a new folder of set-aside/, with a copy of the identity, and returns its name. */
   setAside(parts: readonly Part[], label: string, reason: string): string;
   /** @throws StoreError */
-  openStore(part: 'log', createIfMissing: boolean): Promise<CompactableStore>;
-  openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore>;
+  openLog(createIfMissing: boolean): Promise<CompactableStore>;
+  /** @throws StoreError */
+  openState(createIfMissing: boolean): Promise<OrderedStore>;
+  /** Synced. */
   createSide(bytes: Buffer): void;
   /** @throws StoreError damaged */
   openSide(): SideFile;
   aheadFile(): AheadFile;
-  /** Syncs the list of files in the directory. */
-  sync(): void;
   /**
    * Verifies parts, for as long as it takes. Their databases must be closed. Afterwards that of a whole log has all
    * that its write-ahead file has. @throws DirectoryError locked; StoreError

@@ -2,11 +2,11 @@
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import type { LoadedLog } from '../log/log-loader.js';
-import { asPromise } from '../../as-promise.js';
+import { loadFrom, writeAll } from '../../as-promise.js';
 import { formatStateOps, freshState, type LoadedState, loadState } from '../state/state-loader.js';
 import type { DirectoryDisk } from './directory-disk.js';
 import { noteRepair } from './repairs.js';
-import { noteIn, openStore, unlessDamaged, writeAll } from './stores.js';
+import { damageIn, noteIn, opening } from './stores.js';
 
 /** Begins the text in `state-condemned` after the state was dropped: state/ is then incomplete. */
 const DROPPED = 'dropped: ';
@@ -19,7 +19,7 @@ export interface StateParts {
 export async function createState(disk: DirectoryDisk): Promise<StateParts> {
   // Values of an earlier state must not be taken for this one's.
   disk.remove(['values']);
-  const store = await openStore(disk, 'state', true);
+  const store = await opening(disk, () => disk.openState(true));
   await writeAll(store, formatStateOps());
   return { store, loaded: freshState() };
 }
@@ -37,9 +37,12 @@ export async function openState(
   const condemned = noteIn(disk, 'state-condemned');
   let reason = condemned ?? damage;
   if (reason === null) {
-    const [late, parts] = await unlessDamaged(() => loadedState(disk));
-    if (parts !== null) return parts;
-    reason = late;
+    try {
+      const store = await opening(disk, () => disk.openState(false));
+      return { store, loaded: await loadFrom(store, loadState) };
+    } catch (error) {
+      reason = damageIn(error);
+    }
   }
   if (!condemned?.startsWith(DROPPED) && !canBeRebuilt(log)) {
     const why = 'its log does not reach back to the beginning, and no other member keeps one';
@@ -58,23 +61,9 @@ export async function openState(
   }
   const created = await createState(disk);
   disk.remove(['state-condemned']);
-  disk.sync();
   const why = reason.startsWith(DROPPED) ? reason.slice(DROPPED.length) : reason;
   setAside.push(`the state was dropped and is being rebuilt: ${why}`);
   return created;
-}
-
-/** @throws StoreError damaged, or the disk's */
-async function loadedState(disk: DirectoryDisk): Promise<StateParts> {
-  const store = await openStore(disk, 'state', false);
-  try {
-    const loaded = await asPromise<LoadedState | null>((done) => loadState(store, done));
-    if (loaded === null) throw damaged('it could not be loaded');
-    return { store, loaded };
-  } catch (error) {
-    await asPromise<void>((done) => store.close(done));
-    throw error;
-  }
 }
 
 /** True if the log goes back to the beginning, or another member keeps a state. */

@@ -13,7 +13,7 @@ import { DirectoryError, damaged, StoreError } from '../../errors.js';
 import { formatLogOps, freshLog, type LoadedLog, loadLog } from '../log/log-loader.js';
 import { OrderedLogStore } from '../log/log-store.js';
 import { formatSide } from '../log/side-file.js';
-import { asPromise } from '../../as-promise.js';
+import { closed, loadFrom, writeAll } from '../../as-promise.js';
 import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../state/kv-state-options.js';
 import { KvState } from '../state/kv-state.js';
 import type { Patience } from '../verify/reader-process.js';
@@ -28,7 +28,7 @@ import {
   FORMAT_VERSION,
 } from './identity-file.js';
 import { noteRepair, type Repair, repairsIn } from './repairs.js';
-import { noteIn, openStore, unlessDamaged, withRoom, writeAll } from './stores.js';
+import { damageIn, noteIn, opening, withRoom } from './stores.js';
 
 export interface DirectoryRequest {
   readonly replicaId: ReplicaId;
@@ -81,11 +81,13 @@ export interface OpenedDirectory {
   close(): Promise<void>;
 }
 
+/** The parts that a formatting makes before the identity file. */
+const FORMATTED = ['log', 'state', 'values', 'acknowledged'] as const;
 /**
  * The parts that are set aside. `identity.json` is only copied, because it says whose directory this is until
  * a new one replaces it.
  */
-const DAMAGEABLE = ['log', 'state', 'values', 'acknowledged', 'state-condemned', 'log-condemned'] as const;
+const DAMAGEABLE = [...FORMATTED, 'state-condemned', 'log-condemned'] as const;
 const NO_CLUSTER = '';
 
 /**
@@ -107,9 +109,7 @@ export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest)
   if (present === null) return format(start);
   const parts: readonly StorePart[] = isWitness(start) ? ['log'] : ['log', 'state'];
   const { logDamage, stateDamage } = await withRoom(disk, () => disk.verify(parts));
-  if (logDamage === null) return open(start, present, stateDamage);
-  await moveAside(start, 'log-damaged', logDamage);
-  return format(start);
+  return logDamage === null ? open(start, present, stateDamage) : formatAnew(start, 'log-damaged', logDamage);
 }
 
 /** What is known during one opening. */
@@ -136,11 +136,11 @@ async function takeStock(start: Start): Promise<DirectoryIdentity | null> {
     // The replica sent no promise before the formatting ended, so nothing is lost. If another process is
     // formatting, it holds the lock.
     await refuseIfLocked(disk);
-    disk.remove(['log', 'state', 'values', 'acknowledged']);
+    disk.remove(FORMATTED);
     takeOver(start);
     return null;
   }
-  const used = (['log', 'state', 'values', 'acknowledged'] as const).some((part) => disk.exists(part));
+  const used = FORMATTED.some((part) => disk.exists(part));
   const hasIdentity = disk.exists('identity.json');
   if (!hasIdentity && !disk.exists('acknowledged')) refuseStrangers(disk);
   if (!hasIdentity && !used) return null;
@@ -285,7 +285,7 @@ async function format(start: Start): Promise<OpenedDirectory> {
   disk.writeText('formatting', '');
   // Removed, because the notes were about the old log and state.
   disk.remove(['state-condemned', 'log-condemned']);
-  const logStore = await openStore(disk, 'log', true);
+  const logStore = await opening(disk, () => disk.openLog(true));
   const loaded = freshLog({ replicaId, incarnation });
   await writeAll(logStore, formatLogOps(loaded.recovered.identity));
   const state = witness ? null : await createState(disk);
@@ -293,47 +293,37 @@ async function format(start: Start): Promise<OpenedDirectory> {
   if (start.request.reserve !== false) disk.setReserve(true);
   disk.writeText('identity.json', encodeIdentity(identity));
   disk.remove(['formatting']);
-  disk.sync();
   return assemble(start, identity, { logStore, loaded, state }, true);
 }
 
+async function formatAnew(start: Start, label: string, reason: string): Promise<OpenedDirectory> {
+  await moveAside(start, label, reason);
+  return format(start);
+}
+
+/** Opens a directory whose log was verified. */
 async function open(
   start: Start,
   identity: DirectoryIdentity,
   stateDamage: string | null,
 ): Promise<OpenedDirectory> {
-  const logStore = await openStore(start.disk, 'log', false);
+  const { disk } = start;
+  const logStore = await opening(disk, () => disk.openLog(false));
+  const loaded = await loadFrom(logStore, loadLog).catch(damageIn);
+  if (typeof loaded === 'string') return formatAnew(start, 'log-damaged', loaded);
   try {
-    return await openVerified(start, identity, stateDamage, logStore);
+    checkFounding(start, identity, loaded);
+    const { replicaId, incarnation } = loaded.recovered.identity;
+    if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
+      const state = isWitness(start) ? null : await openState(disk, start.setAside, stateDamage, loaded);
+      return assemble(start, identity, { logStore, loaded, state }, false);
+    }
   } catch (error) {
-    await asPromise<void>((done) => logStore.close(done));
+    await closed(logStore);
     throw error;
   }
-}
-
-async function openVerified(
-  start: Start,
-  identity: DirectoryIdentity,
-  stateDamage: string | null,
-  logStore: CompactableStore,
-): Promise<OpenedDirectory> {
-  const [damage, loaded] = await unlessDamaged(() =>
-    asPromise<LoadedLog | null>((done) => loadLog(logStore, done)),
-  );
-  if (loaded === null) {
-    await asPromise<void>((done) => logStore.close(done));
-    await moveAside(start, 'log-damaged', damage);
-    return format(start);
-  }
-  checkFounding(start, identity, loaded);
-  const { replicaId, incarnation } = loaded.recovered.identity;
-  if (incarnation !== identity.incarnation || replicaId !== identity.replicaId) {
-    await asPromise<void>((done) => logStore.close(done));
-    await moveAside(start, 'log-foreign', 'log/ and identity.json were not formatted together');
-    return format(start);
-  }
-  const state = isWitness(start) ? null : await openState(start.disk, start.setAside, stateDamage, loaded);
-  return assemble(start, identity, { logStore, loaded, state }, false);
+  await closed(logStore);
+  return formatAnew(start, 'log-foreign', 'log/ and identity.json were not formatted together');
 }
 
 interface Parts {
@@ -352,13 +342,14 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
     );
   };
   let written = identity;
+  const note = (news: Partial<DirectoryIdentity>): void => {
+    const next = { ...written, ...news };
+    disk.writeText('identity.json', encodeIdentity(next));
+    written = next;
+  };
   /** Synced before the log holds anything that a program of a lower level cannot read. */
   const noteLevel = (level: number): number => {
-    if (level > written.level) {
-      const raised = { ...written, format: FORMAT_VERSION, level };
-      disk.writeText('identity.json', encodeIdentity(raised));
-      written = raised;
-    }
+    if (level > written.level) note({ format: FORMAT_VERSION, level });
     return written.level;
   };
   const logParts = {
@@ -390,23 +381,21 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
         const message = `${disk.name} belongs to cluster ${written.clusterId}, not ${clusterId}`;
         throw new DirectoryError('foreign', message);
       }
-      written = { ...written, clusterId };
-      disk.writeText('identity.json', encodeIdentity(written));
+      note({ clusterId });
     },
     condemnState: (reason) => disk.writeText('state-condemned', reason),
     condemnLog: (reason) => disk.writeText('log-condemned', reason),
     leaveCluster(reason) {
       // First, because a directory that is set aside keeps its cluster.
-      written = { ...written, clusterId: NO_CLUSTER };
-      disk.writeText('identity.json', encodeIdentity(written));
+      note({ clusterId: NO_CLUSTER });
       disk.writeText('log-condemned', reason);
     },
     noteRemoved: (message) => disk.writeText('removed', message),
     setReserve: (held) => disk.setReserve(held && start.request.reserve !== false),
     hasReserve: () => start.request.reserve === false || disk.hasReserve(),
     async close() {
-      await asPromise<void>((done) => log.close(done));
-      await asPromise<void>((done) => state.close(done));
+      await closed(log);
+      await closed(state);
     },
   };
 }

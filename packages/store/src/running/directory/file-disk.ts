@@ -180,18 +180,19 @@ export class FileDisk implements DirectoryDisk {
     return place;
   }
 
-  openStore(part: 'log', createIfMissing: boolean): Promise<LevelStore>;
-  openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore>;
-  async openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore> {
-    if (part === 'state')
-      return openStateStore(this.name, { createIfMissing, mayCreate: true }, this.replicaId);
-    const store = await LevelStore.open(this.path(part), { ...levelOptions(part), createIfMissing });
-    if (createIfMissing) syncDirectory(this.path(part));
+  async openLog(createIfMissing: boolean): Promise<LevelStore> {
+    const store = await LevelStore.open(this.path('log'), { ...levelOptions('log'), createIfMissing });
+    if (createIfMissing) syncDirectory(this.path('log'));
     return store;
+  }
+
+  openState(createIfMissing: boolean): Promise<OrderedStore> {
+    return openStateStore(this.name, { createIfMissing, mayCreate: true }, this.replicaId);
   }
 
   createSide(bytes: Buffer): void {
     writeSynced(this.path('acknowledged'), bytes);
+    this.sync();
   }
 
   openSide(): SideFile {
@@ -203,7 +204,7 @@ export class FileDisk implements DirectoryDisk {
     return new DiskAheadFile(this.path('log'));
   }
 
-  sync(): void {
+  private sync(): void {
     syncDirectory(this.name);
   }
 

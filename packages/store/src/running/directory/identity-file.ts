@@ -42,8 +42,24 @@ export interface DirectoryIdentity extends Identity {
   readonly level: number;
 }
 
+type Field = keyof DirectoryIdentity;
+
+/** The fields, in the order in which they are written, with their types. */
+const FIELDS: Readonly<Record<Field, string>> = {
+  format: 'number',
+  replicaId: 'number',
+  incarnation: 'string',
+  clusterId: 'string',
+  founding: 'string',
+  mayFound: 'boolean',
+  witness: 'boolean',
+  level: 'number',
+};
+/** Values that are not written, so that older releases find the file as they know it. */
+const DEFAULTS: Readonly<Record<string, unknown>> = { witness: false, level: 0 };
+
 export function encodeIdentity(identity: DirectoryIdentity): string {
-  const said = ordered(identity);
+  const said = Object.fromEntries(fieldsOf(identity).filter(([name, value]) => value !== DEFAULTS[name]));
   return `${JSON.stringify({ ...said, check: checkOf(said) })}\n`;
 }
 
@@ -55,54 +71,20 @@ export function decodeIdentity(text: string): DirectoryIdentity {
   } catch {
     throw damaged('the identity file is not JSON');
   }
-  if (!isRecord(parsed)) throw damaged('the identity file is not a JSON object');
-  const {
-    format,
-    replicaId,
-    incarnation,
-    clusterId,
-    founding,
-    mayFound,
-    witness = false,
-    level = 0,
-    check,
-  } = parsed;
-  if (
-    typeof format !== 'number' ||
-    typeof replicaId !== 'number' ||
-    typeof incarnation !== 'string' ||
-    typeof clusterId !== 'string' ||
-    typeof founding !== 'string' ||
-    typeof mayFound !== 'boolean' ||
-    typeof witness !== 'boolean' ||
-    typeof level !== 'number'
-  ) {
+  if (typeof parsed !== 'object' || parsed === null) throw damaged('the identity file is not a JSON object');
+  const { check, ...said }: { check?: unknown } = parsed;
+  const fields = fieldsOf({ ...DEFAULTS, ...said });
+  if (fields.some(([name, value]) => typeof value !== FIELDS[name]))
     throw damaged('the identity file lacks a field');
-  }
-  const { check: _, ...checked } = parsed;
-  if (check !== checkOf(checked)) throw damaged('the identity file fails its checksum');
-  return { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level };
+  if (check !== checkOf(said)) throw damaged('the identity file fails its checksum');
+  return Object.fromEntries(fields) as unknown as DirectoryIdentity;
 }
 
-function ordered({
-  format,
-  replicaId,
-  incarnation,
-  clusterId,
-  founding,
-  mayFound,
-  witness,
-  level,
-}: DirectoryIdentity): object {
-  const always = { format, replicaId, incarnation, clusterId, founding, mayFound };
-  return { ...always, ...(witness && { witness }), ...(level > 0 && { level }) };
+function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, unknown])[] {
+  return (Object.keys(FIELDS) as Field[]).map((name) => [name, identity[name]]);
 }
 
 /** The checksum of all fields in order. Later formats keep this rule, so that damage can be told. */
 function checkOf(said: object): string {
   return crc32(JSON.stringify(said)).toString(16).padStart(8, '0');
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null;
 }

@@ -4,6 +4,7 @@
  * directories.
  */
 import type { Identity, Incarnation } from '@kvd/paxos';
+import type { Done } from '@kvd/replica';
 import { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from '../../database/memory-store.js';
 import { ALL_KEYS, type OrderedStore, type StoreOp } from '../../database/ordered-store.js';
 import { asStoreError, DirectoryError, StoreError } from '../../errors.js';
@@ -126,7 +127,7 @@ export function createMemoryLog(identity: Identity, schedule: Schedule = schedul
   const loaded = freshLog(identity);
   const side = new MemorySideFile(formatSide(loaded.recovered.marker));
   const store = new MemoryStore(content, schedule);
-  const verify = (done: (error: Error | null, result: void) => void): void => {
+  const verify = (done: Done<void>): void => {
     verifyLogPart(new MemoryStore(content, schedule), side, undefined, done);
   };
   return new OrderedLogStore({ store, side, verify }, loaded);
@@ -213,13 +214,11 @@ class MemoryProcess implements DirectoryDisk {
     return `set-aside/${this.disk.aside.length}-${label}`;
   }
 
-  openStore(part: 'log', createIfMissing: boolean): Promise<MemoryStore>;
-  openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore>;
-  async openStore(part: StorePart, createIfMissing: boolean): Promise<OrderedStore> {
-    return part === 'log' ? this.database('log', createIfMissing) : this.stateStore(createIfMissing, true);
+  async openLog(createIfMissing: boolean): Promise<MemoryStore> {
+    return this.database('log', createIfMissing);
   }
 
-  private stateStore(createIfMissing: boolean, mayCreate: boolean): Promise<OrderedStore> {
+  openState(createIfMissing: boolean, mayCreate = true): Promise<OrderedStore> {
     return StateStore.open({
       mayCreate,
       paced: false,
@@ -288,8 +287,6 @@ class MemoryProcess implements DirectoryDisk {
     };
   }
 
-  sync(): void {}
-
   verify(parts: readonly StorePart[]): Promise<Verdict> {
     const { ports } = this;
     const verification = new Verification({
@@ -354,7 +351,7 @@ class MemoryProcess implements DirectoryDisk {
     if (!this.disk.stores.has(part)) return `${part} is missing`;
     // As on a real disk, a read that fails does not prove damage.
     try {
-      const store = part === 'log' ? this.database('log', false) : await this.stateStore(false, false);
+      const store = part === 'log' ? this.database('log', false) : await this.openState(false, false);
       await asPromise<void>((done) => {
         if (part === 'state') verifyStatePart(store, true, done);
         else verifyLogPart(store, { read: () => this.openSide().read() }, this.aheadFile(), done);

@@ -1,26 +1,11 @@
-/** Opens, writes and loads the databases of a data directory, and tells damage from other failures. */
-import type { CompactableStore, OrderedStore, StoreOp } from '../../database/ordered-store.js';
+/** Opens the databases of a data directory, and tells damage from other failures. */
 import { DirectoryError, StoreError } from '../../errors.js';
-import { asPromise } from '../../as-promise.js';
-import type { DirectoryDisk, StorePart } from './directory-disk.js';
+import type { DirectoryDisk } from './directory-disk.js';
 
-export function openStore(
-  disk: DirectoryDisk,
-  part: 'log',
-  createIfMissing: boolean,
-): Promise<CompactableStore>;
-export function openStore(
-  disk: DirectoryDisk,
-  part: StorePart,
-  createIfMissing: boolean,
-): Promise<OrderedStore>;
-export async function openStore(
-  disk: DirectoryDisk,
-  part: StorePart,
-  createIfMissing: boolean,
-): Promise<OrderedStore> {
+/** Runs `open`, which opens a database. @throws DirectoryError locked; StoreError */
+export async function opening<T>(disk: DirectoryDisk, open: () => Promise<T>): Promise<T> {
   try {
-    return await withRoom(disk, () => disk.openStore(part, createIfMissing));
+    return await withRoom(disk, open);
   } catch (error) {
     if (error instanceof StoreError && error.kind === 'locked') {
       throw new DirectoryError('locked', `${disk.name} is in use by another process`);
@@ -29,19 +14,10 @@ export async function openStore(
   }
 }
 
-export function writeAll(store: OrderedStore, ops: readonly StoreOp[]): Promise<void> {
-  return asPromise<void>((done) => store.batch(ops, done));
-}
-
-/** The result of `load`, or the damage that it found. */
-export async function unlessDamaged<T>(load: () => Promise<T | null>): Promise<readonly [string, T | null]> {
-  try {
-    const loaded = await load();
-    return [loaded === null ? 'it could not be loaded' : '', loaded];
-  } catch (error) {
-    if (error instanceof StoreError && error.kind === 'damaged') return [error.message, null];
-    throw error;
-  }
+/** The reason of an error that is damage. @throws any other error */
+export function damageIn(error: unknown): string {
+  if (error instanceof StoreError && error.kind === 'damaged') return error.message;
+  throw error;
 }
 
 /** Runs `task`. If the disk is full, gives the reserve back and tries again. */
@@ -63,7 +39,6 @@ export function noteIn(
   try {
     return disk.readText(part);
   } catch (error) {
-    if (error instanceof StoreError && error.kind === 'damaged') return error.message;
-    throw error;
+    return damageIn(error);
   }
 }
