@@ -1,4 +1,4 @@
-/** The Sender, on a line and a clock that the test moves. The simulator tries it against whole clusters. */
+/** The Sender, on a line and a clock that the test moves. */
 import { test } from 'tap';
 import {
   type Command,
