@@ -122,3 +122,17 @@ test('members of an older level do nothing with these operations', async (t) => 
     t.equal(await done(state, op.put('a', '1'), operation), 'KVD_LEVEL_TOO_LOW');
   t.equal(state.revision, 0);
 });
+
+test('a delayed job of an earlier release is moved only for a worker of today', async (t) => {
+  const late = { clusterMs: 0, wallMs: 2_000_000_000_000 };
+  const [old, recent] = [await stateAt(5), await stateAt(6)];
+  for (const state of [old, recent]) await done(state, op.enqueue('q', null, { id: 'a', delayMs: 500 }));
+  t.same(recent.queuesToTend(late).queues, ['q']);
+  t.same(old.queuesToTend(late).queues, []);
+  const [granted] = await run(old, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 10_000 }]);
+  await done(
+    old,
+    op.put(`${QUEUE}worker/w`, '{"room":1}', { lease: granted?.type === 'lease' ? granted.lease : 0 }),
+  );
+  t.same(old.queuesToTend(late).queues, ['q']);
+});

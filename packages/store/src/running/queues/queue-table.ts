@@ -1,7 +1,7 @@
 /** All queues, as their keys describe them. The table is not written to the disk: load-queues.ts makes it of the keys. */
 import { op, scheduledJobId, TENDED_MAX } from '@kvd/protocol';
 import { type Moment, type QueuesToTend, waitsFor } from '@kvd/replica';
-import { keyBytes, keyText } from '../../bytes/bytes.js';
+import { asBuffer, keyBytes, keyText } from '../../bytes/bytes.js';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../state/kv-record.js';
 import type { Victims } from '../apply/victims.js';
 import { QueueIndex } from './queue-index.js';
@@ -31,6 +31,8 @@ export function queueKeyOf(key: string): QueueKey | null {
 export function prefixOf(name: string): string {
   return `${QUEUES}${name}/`;
 }
+
+type Lookup = (key: string) => KvRecord | null;
 
 /** Changes of these keys end a job. */
 const ENDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
@@ -74,13 +76,14 @@ export class QueueTable {
   }
 
   /** What the leader has to propose at this time. No more than a command can have. */
-  toTend({ clusterMs, wallMs }: Moment): QueuesToTend {
+  toTend({ clusterMs, wallMs }: Moment, lookup: Lookup): QueuesToTend {
     const queues: string[] = [];
     const schedules: QueuesToTend['schedules'][number][] = [];
     for (const queue of this.lively) {
       if (queues.length === TENDED_MAX || schedules.length === TENDED_MAX) break;
       const name = asName(queue.name);
-      if (queue.hasWork(clusterMs, wallMs) && fitsCommand(queue.name, '')) queues.push(name);
+      if (queue.hasWork(clusterMs, wallMs) && fitsCommand(queue.name, '') && !isOfEarlier(queue, lookup))
+        queues.push(name);
       for (const [id, { timetable, nextMs }] of queue.schedules)
         if (
           nextMs !== null &&
@@ -100,6 +103,17 @@ export class QueueTable {
     else if (ENDS.has(kind))
       this.news?.add(waitsFor({ of: 'one', queue: asName(queue.name), name: asName(rest) }));
   }
+}
+
+/**
+ * Is all that time brings here a delayed job of release 0.3.0, for which no worker of today waits? Then it stays where that
+ * release left it, so that an upgrade by itself changes no key.
+ */
+function isOfEarlier({ name, lists, free, gone }: QueueIndex, lookup: Lookup): boolean {
+  const { first } = lists.delayed;
+  if (first === undefined || free.size + gone.size + lists.done.size > 0) return false;
+  const job = lookup(`${prefixOf(name)}job/${first.slice(first.indexOf(' ') + 1)}`);
+  return job !== null && /"backoffMs":\d+\}$/.test(asBuffer(valueOf(job).subarray(-32)).toString());
 }
 
 /** Can a command name this queue, and the jobs of this schedule? Keys that are put by hand may have any bytes. */

@@ -282,7 +282,7 @@ export class KvState implements StateMachine {
   }
 
   queuesToTend(moment: Moment): QueuesToTend {
-    return this.model.queues.toTend(moment);
+    return this.model.queues.toTend(moment, (key) => this.model.space.lookup(key));
   }
 
   surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus> {
