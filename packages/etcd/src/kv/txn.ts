@@ -56,7 +56,7 @@ function isReadOnly({ success, failure }: TxnRequest): boolean {
 
 async function readOnly(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const revision = await presentRevision(caller);
-  const judge = new Judge(caller, revision);
+  const judge = new ConditionJudge(caller, revision);
   const path = await judge.pathOf(request);
   return { path, revision, changed: false, deleted: [], past: judge.past };
 }
@@ -96,7 +96,7 @@ async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome
 async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const endMs = performance.now() + caller.timeoutMs;
   while (performance.now() < endMs) {
-    const judge = new Judge(caller, await presentRevision(caller));
+    const judge = new ConditionJudge(caller, await presentRevision(caller));
     const path = await judge.pathOf(request);
     const writes = writesOf(operationsOf(path), judge.kept);
     const { succeeded, revision, results } = await transact(caller, judge, writes.operations);
@@ -118,7 +118,7 @@ function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
 }
 
 /** Judges conditions as of one revision. Notes what has to stay the same for the result to hold. */
-class Judge {
+class ConditionJudge {
   readonly #caller: Caller;
   readonly #revision: Revision;
   readonly compares: KvdCompare[] = [];

@@ -107,10 +107,10 @@ interface Held {
 
 /** `logs` must have one entry for each incarnation. */
 export function judge(logs: readonly SurvivorLog[]): Judgement {
-  return new Judge(logs).judgement();
+  return new SurvivorJudge(logs).judgement();
 }
 
-class Judge {
+class SurvivorJudge {
   private readonly knownThrough: Slot;
   private readonly claimedThrough: Slot;
   private readonly held = new Map<Slot, Held[]>();

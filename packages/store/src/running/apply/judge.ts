@@ -17,7 +17,7 @@ import type { LeaseTable } from './leases.js';
 import type { RightsTable } from './rights.js';
 import type { SessionTable } from './sessions.js';
 
-export class Judge {
+export class RightsJudge {
   private readonly owners: Owners;
 
   constructor(

@@ -64,7 +64,7 @@ import {
 import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
 import type { IdempotencyTable } from './idempotency.js';
 import { type JournalTable, NewNumbers, numberIn, TOO_MANY_JOURNALS } from './journals.js';
-import { Judge } from './judge.js';
+import { RightsJudge } from './judge.js';
 import { type Change, KeySpace } from './key-space.js';
 import type { LeaseTable } from './leases.js';
 import type { RightsTable } from './rights.js';
@@ -122,7 +122,7 @@ export class StateModel {
   readonly rights: RightsTable;
   readonly journals: JournalTable;
   readonly queues: QueueTable;
-  readonly judge: Judge;
+  readonly judge: RightsJudge;
   private readonly dealer: Dealer;
   appliedThrough: Slot;
   clusterMs: ClusterMs;
@@ -155,7 +155,7 @@ export class StateModel {
     this.leases = leases;
     this.rights = rights;
     this.journals = journals;
-    this.judge = new Judge(rights, sessions, leases);
+    this.judge = new RightsJudge(rights, sessions, leases);
     this.space = new KeySpace(store, head, leases, options);
     this.queues = queues;
     this.dealer = new Dealer(this.space, journals, queues);
