@@ -70,6 +70,8 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ["a schedule's time missed", 'schedule-missed'],
   ['a follower answers before it has applied', 'answer-before-apply'],
   ["a watch from now on goes by the replica's own state", 'now-of-its-own'],
+  ['a client takes a lost attempt for one that did nothing', 'lost-is-not-done'],
+  ['a client lets results be forgotten too early', 'forgets-too-early'],
   ['a disk that waits is taken for a damaged one', 'silence-is-damage'],
   ['room of the write-ahead file is used again too early', 'room-reused-early'],
   ['reads of the log do not see the write-ahead file', 'reads-miss-the-file'],

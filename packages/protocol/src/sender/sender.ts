@@ -4,7 +4,7 @@
  * (PROTOCOL, "Exactly once").
  *
  * Inputs in, effects out: it has no I/O, clock, timer or promise. Each input brings the time, and what has to be done
- * goes to a `SenderHost`. In `@kvd/client` that is the connector.
+ * goes to a `SenderHost`. So `@kvd/client` and the clients of the simulator run this same code.
  *
  * An operation that may have been done never ends with 'not-done' (operation.ts).
  */

@@ -31,7 +31,7 @@ export const CORE_BUGS: readonly Bug[] = [
     title: 'phase 1 takes over the value of the lowest ballot reported',
     replicas: 3,
     scenario: 'two-leaders',
-    seed: 1,
+    seed: 5,
     ...withRules({ outweighs: (a, b) => compareBallots(a.ballot, b.ballot) < 0 }),
   },
   {
@@ -105,7 +105,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'first-page-is-all',
     title: 'a promise counts when its first page has arrived',
     scenario: 'two-leaders',
-    seed: 61,
+    seed: 9,
     ...hearing((input) =>
       input.type === 'message' && input.message.type === 'promise'
         ? { ...input, message: { ...input.message, throughSlot: null } }

@@ -8,6 +8,7 @@ import type { Identity, Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
 import {
   type ClusterMs,
   type CommandResult,
+  decodeCommand,
   encodeResult,
   peekCommand,
   type Revision,
@@ -202,7 +203,7 @@ export class States {
   /** S8: a sequence number of a session has one effect and one result, however often it is in the log. */
   private judgeOnce(slot: Slot, command: Uint8Array, result: CommandResult): void {
     const { session, sequence } = peekCommand(command);
-    if (session === 0 || sequence === 0 || result.type === 'error') return;
+    if (session === 0 || sequence === 0 || result.type === 'error' || isSignOfLife(command)) return;
     const name = `${session}/${sequence}`;
     const first = this.bySession.get(name);
     if (first === undefined) {
@@ -215,6 +216,12 @@ export class States {
       `session ${session}, sequence ${sequence} gave ${showResult(first.result)} in slot ${first.slot} and ${showResult(result)} in slot ${slot}`,
     );
   }
+}
+
+/** An empty transaction leaves no result, so the next mutation has the same number. */
+function isSignOfLife(bytes: Uint8Array): boolean {
+  const command = decodeCommand(splitAsked(bytes).command);
+  return command.type === 'txn' && command.success.length + command.failure.length === 0;
 }
 
 function crcOf(results: readonly CommandResult[]): number {

@@ -1,12 +1,37 @@
 /**
- * A client of the workload. It takes its operations in order and numbers its mutations in a session. Without
- * an answer it does what a user's program does: it asks another replica until its deadline has passed. The
- * judges see what it records. Its requests and answers pass through the real codec. The operations themselves
- * are in workload/.
+ * A client of the workload. It takes its operations in order and gives their requests to the Sender, the same code as in
+ * `@kvd/client`: that keeps the session, sends again, and says in the end what may have been done. The judges see what
+ * it says.
+ *
+ * This file stands in for sockets and timers. It chooses replicas, and takes a line for broken when an answer is late.
+ * Requests and answers pass through the real codec.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import type { Command, ErrorCode, Origin, Request, Response, Revision, TokenId } from '@kvd/protocol';
-import { decodeServerFrame, encodeCommand, encodeRequest, ERRORS, NO_ORIGIN } from '@kvd/protocol';
+import {
+  type Command,
+  decodeServerFrame,
+  encodeCommand,
+  encodeRequest,
+  type ErrorCode,
+  errorIn,
+  errorResponse,
+  ERRORS,
+  KEEP_ALIVE_MS,
+  KvdError,
+  type Line,
+  NO_ORIGIN,
+  Operation as Sent,
+  operationId,
+  peekCommand,
+  type Place,
+  type Request,
+  type Response,
+  type Revision,
+  Sender,
+  type SenderHost,
+  type Task,
+  type TokenId,
+} from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
 import type { History } from '../judges/history.js';
 import { isJudgedRead } from '../judges/answers.js';
@@ -28,49 +53,50 @@ export interface ClientNetwork {
   watch(client: SimClient, at: ReplicaId, fromRevision: Revision, dice: Random): void;
 }
 
-interface Attempt {
-  readonly call: Call;
+/** A connection to one replica. */
+interface SimLine extends Line {
   readonly to: ReplicaId;
-  readonly sentMs: number;
 }
 
-interface OpenSession {
-  readonly id: number;
-  nextSequence: number;
-  readonly unanswered: Set<number>;
-}
-
-/** An operation under way, or the opening of a session. */
+/** What the workload says of a request. The Sender's own requests have none of it. */
 interface Call {
-  readonly request: Request;
-  readonly token: TokenId | undefined;
-  /** The only replica that may be asked; null: any. */
-  readonly only: ReplicaId | null;
-  /** True when it may be sent again although an earlier attempt may have been applied. */
-  readonly retrySafe: boolean;
-  readonly deadlineMs: number;
-  /** Errors that end the operation as refused. Other errors are tried again or are violations. */
-  readonly accepts: readonly ErrorCode[];
-  /** The highest revision that any client knew when the call began. */
-  readonly floor: number;
-  /** True when an attempt may have been applied. */
-  entered: boolean;
-  over: boolean;
-  attempts: number;
-  readonly end: End;
+  readonly token?: TokenId | undefined;
+  /** The only replica that may be asked. */
+  readonly only?: ReplicaId;
+  /** False when it must not be sent again once an attempt may have been applied. */
+  readonly retrySafe?: boolean;
+  /** Errors that end it as refused. Other errors are tried again or are violations. */
+  readonly accepts?: readonly ErrorCode[];
+  /** The highest revision that any client knew when it began. */
+  floor?: number;
+  /** The last answer, and when its attempt was sent. */
+  answered?: { readonly response: Response; readonly sentMs: number };
 }
 
+/** Probability that a client goes to another replica after a good answer. */
+const RESTLESS = 0.03;
+/** The bounds never hold back an operation. */
+const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
+const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'nobody listens');
 const SESSION_DEADLINE_MS = 600_000;
+/** What the Sender's own requests are. A sign of life may come late. */
+const OWN_CALL: Call = { accepts: ['KVD_SEQUENCE_FORGOTTEN'] };
 
-export class SimClient implements Caller {
+export class SimClient implements Caller, SenderHost<SimLine> {
   isRetired = false;
-  private session: OpenSession | null = null;
-  private opening = false;
-  private readonly attempts = new Map<number, Attempt>();
-  private nextRequestId = 1;
+  current: SimLine | null = null;
+  private readonly sender: Sender<SimLine>;
+  private readonly calls = new WeakMap<Sent, Call>();
+  /** The numbers that the workload holds, by session and sequence. */
+  private readonly places = new Map<string, Place>();
+  /** The attempts that wait for an answer, by the id in their frame. */
+  private readonly attempts = new Map<number, { line: SimLine; onAnswer(response: Response): void }>();
+  private lastId = 0;
   private under = 0;
-  private favourite: ReplicaId;
+  /** False: as on a machine that sleeps and does not notice it. The idle session expires, and is used after that. */
+  private mindsSession = false;
   private waitsForSession: (() => void)[] = [];
+  private nextWakeMs = Number.POSITIVE_INFINITY;
 
   constructor(
     readonly id: number,
@@ -82,10 +108,19 @@ export class SimClient implements Caller {
     readonly clock: VirtualClock,
     private readonly random: Random,
   ) {
-    this.favourite = random.pick(network.replicaIds);
+    this.sender = new Sender(this, {
+      ...BOUNDS,
+      principal: '',
+      controlTimeoutMs: SESSION_DEADLINE_MS,
+      random: () => random.between(0, 1),
+      wakeAt: (atMs) => this.wakeAt(atMs),
+    });
   }
 
   start(): void {
+    this.connect(this.random.pick(this.network.replicaIds));
+    this.mindsSession = this.random.chance(0.5);
+    if (this.mindsSession) this.keepAlive();
     for (let i = 0; i < this.plan.concurrency; i++) this.next();
   }
 
@@ -105,73 +140,43 @@ export class SimClient implements Caller {
     return this.plan.slowMs;
   }
 
-  onFrame(frame: Uint8Array): void {
-    decodeServerFrame(frame, {
-      onWelcome: () => undefined,
-      onWatchMessage: () => undefined,
-      onResponse: (requestId, response) => {
-        const attempt = this.attempts.get(requestId);
-        if (attempt === undefined) return;
-        this.attempts.delete(requestId);
-        if (!attempt.call.over) this.onResponse(attempt, response);
-      },
-    });
-  }
-
-  /** The connection to a replica broke. */
-  onConnectionLost(to: ReplicaId): void {
-    for (const [requestId, attempt] of this.attempts) {
-      if (attempt.to !== to) continue;
-      this.attempts.delete(requestId);
-      this.onNoAnswer(attempt.call);
-    }
-  }
+  // Operations
 
   private next(): void {
     const item = this.queue.shift();
     if (item === undefined) return;
-    this.clock.at(item.operation.atMs, () =>
-      this.whenInSession(() => {
+    this.clock.at(item.operation.atMs, () => {
+      this.waitsForSession.push(() => {
         this.under += 1;
         perform(this, item.index, item.operation, () => {
           this.under -= 1;
           this.next();
         });
-      }),
-    );
-  }
-
-  private whenInSession(run: () => void): void {
-    if (!this.plan.session || this.session !== null) {
-      run();
-      return;
-    }
-    this.waitsForSession.push(run);
-    if (this.opening) return;
-    this.opening = true;
-    const opening = { retrySafe: true, forMs: SESSION_DEADLINE_MS };
-    this.mutate({ type: 'open-session' }, opening, (outcome, response) => {
-      this.opening = false;
-      if (outcome !== 'ok' || response?.type !== 'result' || response.result.type !== 'session') return;
-      this.session = { id: response.result.session, nextSequence: 1, unanswered: new Set() };
-      const waiting = this.waitsForSession;
-      this.waitsForSession = [];
-      for (const go of waiting) go();
+      });
+      this.goOn();
     });
   }
 
-  /** Takes the next sequence number of the session. Without a session the mutation has no number. */
+  /** Begins the operations that wait for a session, or asks for one. */
+  private goOn(): void {
+    const { sender, clock, waitsForSession } = this;
+    if (waitsForSession.length === 0) return;
+    const hasSession = this.mindsSession ? sender.mayNumber(clock.nowMs) : sender.session !== null;
+    if (this.plan.session && !hasSession) sender.openSession(clock.nowMs);
+    else for (const begin of waitsForSession.splice(0)) begin();
+  }
+
+  /** Takes the next number of the session. Without a session the mutation has none. */
   number(): Numbered {
-    const { session } = this;
-    if (session === null) return { origin: NO_ORIGIN, settle: () => undefined };
-    const sequence = session.nextSequence++;
-    session.unanswered.add(sequence);
-    const origin: Origin = {
-      session: session.id,
-      sequence,
-      lowestUnanswered: Math.min(...session.unanswered),
+    const place = this.sender.session?.number();
+    if (place === undefined) return { origin: NO_ORIGIN, settle: () => undefined };
+    const name = operationId(place.session, place.sequence);
+    this.places.set(name, place);
+    const settle = (): void => {
+      place.state = 'known';
+      this.places.delete(name);
     };
-    return { origin, settle: () => void session.unanswered.delete(sequence) };
+    return { origin: place, settle };
   }
 
   read(
@@ -180,123 +185,151 @@ export class SimClient implements Caller {
     accepts: readonly ErrorCode[] = [],
     token?: TokenId,
   ): void {
-    const { floor } = this.ledger;
-    const deadlineMs = this.clock.nowMs + this.plan.deadlineMs;
-    this.begun({ request, token, retrySafe: true, deadlineMs, ...NEW_CALL, accepts, floor, end });
+    this.begin(request, this.plan.deadlineMs, { accepts, token }, end);
+  }
+
+  mutate(command: Command, how: Parameters<Caller['mutate']>[1], end: End): void {
+    const bytes = encodeCommand(command);
+    const { session, sequence } = peekCommand(bytes);
+    const place = this.places.get(operationId(session, sequence));
+    this.begin({ type: 'repeatable', command: bytes }, how.forMs ?? this.plan.deadlineMs, how, end, place);
+  }
+
+  private begin(task: Task, forMs: number, how: Call, end: End, place: Place | null = null): void {
+    const call: Call = { ...how, floor: this.ledger.floor };
+    const onError = ({ code, outcome }: KvdError): void => {
+      const { response = null, sentMs = 0 } = call.answered ?? {};
+      if (outcome === 'not-done' && call.accepts?.includes(code)) end('refused', response, sentMs);
+      else end(outcome === 'unknown' && task.type === 'repeatable' ? 'unknown' : 'failed', null, 0);
+    };
+    const onAnswer = (response: Response): void => end('ok', response, call.answered?.sentMs ?? 0);
+    const operation = new Sent(task, forMs, this.clock.nowMs + forMs, onAnswer, onError);
+    operation.place = place;
+    this.calls.set(operation, call);
+    this.sender.begin(operation);
+    // Another replica gets all that is unanswered, as when a client has lost its patience with the first.
+    if (call.retrySafe !== false && this.current !== null && this.random.chance(this.plan.hedging))
+      this.connect(this.random.pick(this.network.replicaIds), true);
   }
 
   private followUp(answered: Request, answeredBy: ReplicaId): void {
-    const { random, network, ledger, clock, plan } = this;
+    const { random, network, ledger, plan } = this;
     const { compactRevision } = ledger.reference;
     const next = this.isRetired ? null : drawFollowUp(random, answered, plan.attemptMs, compactRevision);
     if (next?.type === 'watch') {
       const at = random.chance(0.5) ? answeredBy : random.pick(network.replicaIds);
       network.watch(this, at, next.fromRevision, random.fork('watch'));
     }
-    if (next?.type !== 'look') return;
-    const { request } = next;
-    const call = { ...NEW_CALL, request, token: undefined, only: answeredBy, retrySafe: true } as const;
-    const deadlineMs = clock.nowMs + plan.attemptMs;
-    this.begun({ ...call, deadlineMs, accepts: NO_LOOK, floor: ledger.floor, end: () => undefined });
+    if (next?.type === 'look')
+      this.begin(next.request, plan.attemptMs, { only: answeredBy, accepts: REFUSALS }, () => undefined);
   }
 
-  mutate(
-    command: Command,
-    { retrySafe, forMs = this.plan.deadlineMs, accepts = [], token }: Parameters<Caller['mutate']>[1],
-    end: End,
-  ): void {
-    const request: Request = {
-      type: 'mutate',
-      timeoutMs: this.plan.attemptMs,
-      command: encodeCommand(command),
+  // Lines
+
+  nextRequestId(): number {
+    return ++this.lastId;
+  }
+
+  useful(): void {
+    if (this.random.chance(RESTLESS)) this.moveOn(0);
+  }
+
+  refused(_: SimLine, code: ErrorCode): boolean {
+    if (ERRORS[code].retry) this.moveOn(this.plan.loyalty);
+    return false;
+  }
+
+  /** Changes to any replica, unless it stays with its own. */
+  private moveOn(loyalty: number): void {
+    if (this.random.chance(loyalty)) return;
+    this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));
+  }
+
+  private connect(to: ReplicaId, overtake = false): void {
+    const line: SimLine = { to, outstanding: new Map(), send: (operation) => this.attempt(line, operation) };
+    this.current = line;
+    this.sender.onLineReady(line, overtake, this.clock.nowMs);
+    this.goOn();
+  }
+
+  private attempt(line: SimLine, operation: Sent): void {
+    const { clock, plan, ledger } = this;
+    const call = this.calls.get(operation) ?? OWN_CALL;
+    if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
+      throw new KvdError('KVD_OUTCOME_UNKNOWN', 'it has no number, and must not be sent again');
+    const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
+    const to = call.only ?? line.to;
+    const sentMs = clock.nowMs;
+    const tell = (response: Response): void => {
+      this.sender.onAnswer(line, operation.requestId, response, clock.nowMs);
+      this.goOn();
     };
-    const { floor } = this.ledger;
-    const deadlineMs = this.clock.nowMs + forMs;
-    this.begun({ request, token, retrySafe, deadlineMs, ...NEW_CALL, accepts, floor, end });
-  }
-
-  private begun(call: Call): void {
-    this.attempt(call);
-    if (call.retrySafe && this.random.chance(this.plan.hedging)) this.attempt(call);
-    this.clock.at(call.deadlineMs, () => this.giveUp(call));
-  }
-
-  private attempt(call: Call): void {
-    if (call.over) return;
-    const { replicaIds } = this.network;
-    const restless = call.attempts > 0 ? 1 - this.plan.loyalty : 0.03;
-    if (this.random.chance(restless)) this.favourite = this.random.pick(replicaIds);
-    const to = call.only ?? this.favourite;
-    const requestId = this.nextRequestId++;
-    call.attempts += 1;
-    if (!this.network.send(this, to, encodeRequest(requestId, call.request), call.token)) {
-      this.retryLater(call);
+    const id = this.nextRequestId();
+    if (!this.network.send(this, to, encodeRequest(id, request), call.token)) {
+      clock.after(1, () => tell(NOBODY_LISTENS));
       return;
     }
-    this.attempts.set(requestId, { call, to, sentMs: this.clock.nowMs });
-    this.clock.after(this.plan.attemptMs * this.random.between(0.7, 1.5), () => {
-      if (this.attempts.delete(requestId)) this.onNoAnswer(call);
+    const onAnswer = (response: Response): void => {
+      if (request.type === 'mutate') ledger.judgeResult(request.command, response);
+      else if (isJudgedRead(request)) ledger.judgeRead(request, response, call.floor ?? 0);
+      const error = errorIn(response);
+      const isExpected = (code: ErrorCode): boolean =>
+        ERRORS[code].retry || code === 'KVD_SESSION_EXPIRED' || (call.accepts?.includes(code) ?? false);
+      if (error !== null && !isExpected(error.code))
+        throw safety('answers', `client ${this.id} was answered ${error.code}: ${error.message}`);
+      call.answered = { response, sentMs };
+      if (call.only === undefined) this.followUp(request, to);
+      tell(response);
+    };
+    const isAwaited = (): boolean => line.outstanding.has(operation.requestId);
+    this.attempts.set(id, { line, onAnswer: (response) => isAwaited() && onAnswer(response) });
+    clock.after(plan.attemptMs * this.random.between(0.7, 1.5), () => {
+      if (this.attempts.delete(id) && isAwaited()) this.lose(line);
     });
   }
 
-  private onNoAnswer(call: Call): void {
-    if (call.over) return;
-    if (call.request.type === 'mutate') call.entered = true;
-    if (call.entered && !call.retrySafe) this.finish(call, 'unknown', null);
-    else this.retryLater(call);
+  onFrame(frame: Uint8Array): void {
+    decodeServerFrame(frame, {
+      onWelcome: () => undefined,
+      onWatchMessage: () => undefined,
+      onResponse: (id, response) => {
+        const attempt = this.attempts.get(id);
+        this.attempts.delete(id);
+        attempt?.onAnswer(response);
+      },
+    });
   }
 
-  private onResponse({ call, to, sentMs }: Attempt, response: Response): void {
-    const { request } = call;
-    if (request.type === 'mutate') this.ledger.judgeResult(request.command, response);
-    else if (isJudgedRead(request)) this.ledger.judgeRead(request, response, call.floor);
-    if (call.only === null) this.followUp(request, to);
-    const error = errorOf(response);
-    if (error === null) {
-      this.finish(call, 'ok', response, sentMs);
-      return;
+  /** The connections to a replica broke. */
+  onConnectionLost(to: ReplicaId): void {
+    for (const { line } of [...this.attempts.values()]) if (line.to === to) this.lose(line);
+  }
+
+  private lose(line: SimLine): void {
+    const { random, plan } = this;
+    if (line === this.current) {
+      this.current = null;
+      const to = random.chance(plan.loyalty) ? line.to : random.pick(this.network.replicaIds);
+      this.clock.after(random.exponential(plan.backoffMs), () => this.connect(to));
     }
-    const { outcome, retry } = ERRORS[error.code];
-    if (error.code === 'KVD_SESSION_EXPIRED') {
-      this.session = null;
-      this.finish(call, 'unknown', null);
-      return;
-    }
-    if (call.accepts.includes(error.code)) {
-      // A token can lose its right between two attempts, and the first may have been done.
-      const isSure = !OF_RIGHTS.has(error.code) || call.attempts === 1;
-      this.finish(call, isSure ? 'refused' : 'unknown', response, sentMs);
-      return;
-    }
-    if (!retry) throw safety('answers', `client ${this.id} was answered ${error.code}: ${error.message}`);
-    if (request.type === 'mutate' && outcome === 'unknown') call.entered = true;
-    if (call.entered && !call.retrySafe) this.finish(call, 'unknown', null);
-    else this.retryLater(call);
+    this.sender.onLineLost(line, this.clock.nowMs);
   }
 
-  private retryLater(call: Call): void {
-    this.clock.after(this.random.exponential(this.plan.backoffMs), () => this.attempt(call));
+  // Time
+
+  private wakeAt(atMs: number): void {
+    if (atMs >= this.nextWakeMs) return;
+    this.nextWakeMs = atMs;
+    this.clock.at(atMs, () => {
+      if (this.nextWakeMs !== atMs) return;
+      this.nextWakeMs = Number.POSITIVE_INFINITY;
+      this.sender.wake(this.clock.nowMs, 'not connected');
+      this.goOn();
+    });
   }
 
-  private giveUp(call: Call): void {
-    if (call.over) return;
-    const underWay = [...this.attempts.values()].some((attempt) => attempt.call === call);
-    const maybe = call.request.type === 'mutate' && (call.entered || underWay);
-    this.finish(call, maybe ? 'unknown' : 'failed', null);
+  private keepAlive(): void {
+    this.sender.keepAlive(this.clock.nowMs);
+    if (!this.isRetired) this.clock.after(KEEP_ALIVE_MS / 4, () => this.keepAlive());
   }
-
-  private finish(call: Call, outcome: Parameters<End>[0], response: Response | null, sentMs = 0): void {
-    call.over = true;
-    call.end(outcome, response, sentMs);
-  }
-}
-
-const OF_RIGHTS: ReadonlySet<ErrorCode> = new Set(['KVD_FORBIDDEN', 'KVD_UNAUTHENTICATED']);
-const NEW_CALL = { only: null, entered: false, over: false, attempts: 0 };
-/** Errors that end a look at what a replica has. */
-const NO_LOOK: readonly ErrorCode[] = [...REFUSALS, 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'];
-
-function errorOf(response: Response): { readonly code: ErrorCode; readonly message: string } | null {
-  if (response.type === 'error') return response;
-  return response.type === 'result' && response.result.type === 'error' ? response.result : null;
 }

@@ -1,0 +1,28 @@
+/** Bugs of the Sender, the core of `@kvd/client`. */
+import { type Line, Sender, Session } from '@kvd/protocol';
+import { type Bug, inClass } from './bug.js';
+
+const anySender = (): Sender<Line> => Object.create(Sender.prototype);
+const anySession = (): Session => new Session(0, 0);
+
+export const SENDER_BUGS: readonly Bug[] = [
+  {
+    name: 'lost-is-not-done',
+    title: 'a client believes that an attempt on a broken line did nothing',
+    replicas: 3,
+    ...inClass(anySender, 'onLineLost', (onLineLost) => (line, nowMs) => {
+      const lost = [...line.outstanding.values()];
+      onLineLost(line, nowMs);
+      for (const operation of lost) operation.uncertain = false;
+    }),
+  },
+  {
+    name: 'forgets-too-early',
+    title: 'a client lets the cluster forget results that it still waits for',
+    replicas: 3,
+    ...inClass(anySession, 'tell', (tell) => () => {
+      const origin = tell();
+      return { ...origin, lowestUnanswered: origin.sequence };
+    }),
+  },
+];
