@@ -1,6 +1,6 @@
 /** The write-ahead file in real data directories: when it is used, what a start makes of it, and who else reads it. */
 import type { LogEntry, Persist } from '@kvd/paxos';
-import { cpSync, existsSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import {
@@ -12,7 +12,11 @@ import {
   StoreError,
   WRITE_AHEAD_LEVEL,
 } from '../../src/index.js';
-import { SECTOR_BYTES, sectorsOf, writesIn } from '../../src/running/log/ahead-file.js';
+import { LevelStore } from '../../src/leveldb/level-store.js';
+import { salvageLog } from '../../src/rescue/recover/salvage.js';
+import { levelOptions } from '../../src/running/index.js';
+import { HEAD_KEY } from '../../src/running/log/log-records.js';
+import { DiskAheadFile, SECTOR_BYTES, sectorsOf, writesIn } from '../../src/running/log/ahead-file.js';
 import { formatSide } from '../../src/running/log/side-file.js';
 import {
   BALLOT,
@@ -170,6 +174,32 @@ test('a recovery reads the file, also of a damaged log, and leaves it as it is',
   const damaged = used(t);
   flip(damaged, 1);
   t.match(await planOf(damaged), { logDamage: /write 4 is missing/, accepted: 3 }, 'slots 1, 2 and 4');
+});
+
+test('without a head, salvage puts no old round over a later vote', async (t) => {
+  const path = scratch(t);
+  const opened = await openDirectory(path, REQUEST);
+  await write(opened, founding(opened));
+  const large = 'later'.repeat(10_000);
+  for (const each of [entry(3, 'a'), entry(2, 'old'), entry(2, large), entry(4, 'only in the file')])
+    await write(opened, persist([each]));
+  await opened.close();
+  const store = await LevelStore.open(join(path, 'log'), levelOptions('log'));
+  await call<void>((done) => store.batch([{ key: HEAD_KEY, value: Buffer.from('damaged') }], done));
+  store.batch = () => t.fail('a damaged database may refuse writes');
+  const found: LogEntry[] = [];
+  const file = new DiskAheadFile(join(path, 'log'));
+  await call((done) => salvageLog(store, file, 2, (each) => found.push(each), done));
+  t.ok(contents(found).join() === `${large},a,only in the file`);
+  await call<void>((done) => store.close(done));
+});
+
+test('only a file that is not there is missing', (t) => {
+  const folder = scratch(t);
+  t.equal(new DiskAheadFile(folder).read(), null);
+  symlinkSync('AHEAD', join(folder, 'AHEAD'));
+  t.throws(() => new DiskAheadFile(folder).read(), { code: 'ELOOP' });
+  t.end();
 });
 
 test('a value that looks like the sector of a later write is not taken for one', (t) => {

@@ -17,7 +17,7 @@ import { LevelStore } from '../../leveldb/index.js';
 import { ALIVE_MS, type Finding } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
 import { RecoverError } from './recover-error.js';
-import { salvageAhead, salvageLog } from './salvage.js';
+import { salvageLog } from './salvage.js';
 import { siftState } from './sift.js';
 
 const [copy = '', task, argument = '', end] = process.argv.slice(2);
@@ -45,10 +45,10 @@ async function copyFrom(directory: string): Promise<void> {
 
 async function salvage(fromSlot: number): Promise<void> {
   const store = await openAnyhow('log');
-  await salvageAhead(store, new DiskAheadFile(join(copy, 'log')));
   await new Promise<void>((resolve) => {
     salvageLog(
       store,
+      new DiskAheadFile(join(copy, 'log')),
       fromSlot,
       (entry) => report({ entry: base64(encodeLogEntry(entry)) }),
       (_error, { configurations, ...found }) => {

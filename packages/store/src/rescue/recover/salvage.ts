@@ -4,7 +4,8 @@
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
-import { writeAll } from '../../as-promise.js';
+import { keyBytes, keyText } from '../../bytes/bytes.js';
+import { unseal } from '../../bytes/sealed.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
 import {
   type AheadFile,
@@ -27,23 +28,36 @@ export interface Salvaged {
   readonly configurations: readonly ConfigurationAt[];
 }
 
-/** Adds to the database of a private copy the later writes that are whole in its write-ahead file. */
-export async function salvageAhead(store: OrderedStore, file: AheadFile): Promise<void> {
-  const last = tryRead(store, HEAD_KEY, (record) => unsealHead(record).marker) ?? 0;
-  const ops = writesIn(file.read() ?? Buffer.of(), last).flatMap(([, some]) => some ?? []);
-  await writeAll(store, ops);
+/**
+ * The records of the write-ahead file that are later than what the database can show, by keyText. They are not written
+ * to it: a damaged database may refuse that. Without a head, the file may also have writes of rounds that are over.
+ */
+function laterRecords(store: OrderedStore, file: AheadFile): Map<string, Buffer> {
+  const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;
+  const later = new Map<string, Buffer>();
+  for (const [number, ops] of orNull(() => writesIn(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ?? [])
+    for (const { key, value } of ops ?? [])
+      if (value !== null && number > markerOf(key)) later.set(keyText(key), value);
+  return later;
 }
 
 /** `onEntry` gets the readable entries from `fromSlot` on, in order. The disk may end them early. */
 export function salvageLog(
   store: OrderedStore,
+  file: AheadFile,
   fromSlot: Slot,
   onEntry: (entry: LogEntry) => void,
   done: Done<Salvaged>,
 ): void {
-  const head = tryRead<Head>(store, HEAD_KEY, (record) => unsealHead(record).head);
-  const identity = tryRead(store, IDENTITY_KEY, (record) => unsealIdentity(record).identity);
-  const list = tryRead(store, CONFIGURATIONS_KEY, (record) => unsealConfigurations(record).configurations);
+  const later = laterRecords(store, file);
+  const tryRead = <T>(key: Buffer, read: (record: Buffer) => T): T | null =>
+    orNull(() => {
+      const record = later.get(keyText(key)) ?? store.get(key);
+      return record === undefined ? null : read(record);
+    });
+  const head = tryRead<Head>(HEAD_KEY, (record) => unsealHead(record).head);
+  const identity = tryRead(IDENTITY_KEY, (record) => unsealIdentity(record).identity);
+  const list = tryRead(CONFIGURATIONS_KEY, (record) => unsealConfigurations(record).configurations);
   const found: Salvaged = {
     identity,
     promised: head?.promised ?? null,
@@ -51,21 +65,28 @@ export function salvageLog(
     configurations: list ?? [],
   };
   const range = { gte: entryKey(fromSlot), lt: entryKey(Number.MAX_SAFE_INTEGER) };
+  const tell = (key: Buffer, record: Buffer): void => {
+    const entry = orNull(() => unsealEntry(key, record).entry);
+    if (entry !== null) onEntry(entry);
+  };
+  const waiting = [...later.keys()].filter((key) => key >= keyText(range.gte)).sort();
+  const tellLaterBefore = (end: Buffer): void => {
+    for (let key = waiting[0]; key !== undefined && key < keyText(end); key = waiting[0]) {
+      waiting.shift();
+      tell(keyBytes(key), later.get(key) as Buffer);
+    }
+  };
   forEachPair(
     store.range(range),
     ([key, record]) => {
-      const entry = orNull(() => unsealEntry(key, record).entry);
-      if (entry !== null) onEntry(entry);
+      tellLaterBefore(key);
+      if (!later.has(keyText(key))) tell(key, record);
     },
-    () => done(null, found),
+    () => {
+      tellLaterBefore(range.lt);
+      done(null, found);
+    },
   );
-}
-
-function tryRead<T>(store: OrderedStore, key: Buffer, read: (record: Buffer) => T): T | null {
-  return orNull(() => {
-    const record = store.get(key);
-    return record === undefined ? null : read(record);
-  });
 }
 
 function orNull<T>(read: () => T | null): T | null {

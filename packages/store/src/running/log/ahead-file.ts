@@ -8,7 +8,7 @@
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import { closeSync, constants, existsSync, fdatasync, openSync, write } from 'node:fs';
+import { closeSync, constants, fdatasync, openSync, write } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { asBuffer, readU53, U53_BYTES } from '../../bytes/bytes.js';
 import { decodeRecord, sealNumbered, unseal } from '../../bytes/sealed.js';
@@ -54,7 +54,13 @@ export class DiskAheadFile implements AheadFile {
   }
 
   read(): Buffer | null {
-    return existsSync(this.path) ? readBytes('AHEAD', this.path) : null;
+    try {
+      return readBytes('AHEAD', this.path);
+    } catch (error) {
+      // Any other error is no proof that the file is missing.
+      if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
+      throw error;
+    }
   }
 
   make(): void {
