@@ -98,7 +98,10 @@ t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) 
       await page.getByLabel('Go to the part with').fill('"row 20000"');
       const field = page.getByLabel('Value', { exact: true });
       await page.waitForFunction(`document.querySelector('textarea').value.includes('"row 20000"')`);
-      await field.fill((await field.inputValue()).replace('"row 20000"', '"changed"'));
+      const at = (await field.inputValue()).indexOf('row 20000');
+      await field.focus();
+      await page.evaluate(`document.querySelector('textarea').setSelectionRange(${at}, ${at + 9})`);
+      await page.keyboard.insertText('changed');
       await page.getByRole('button', { name: 'See the difference' }).click();
       await page.getByText(/^\+ +"name": "changed"/).waitFor();
       await page.getByRole('button', { name: 'Save', exact: true }).click();

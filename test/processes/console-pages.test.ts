@@ -29,7 +29,7 @@ const PLACES: readonly (readonly [place: string, text: string])[] = [
   ['data?at=shop/&show=new', 'New key in'],
   ['coordination', 'nightly-backup'],
   ['coordination?queue=mails', 'welcome-ann'],
-  ['learn', 'Learn'],
+  ['learn', 'Learn Paxos'],
 ];
 
 /** @param colorsOnly leave out what does not depend on colours */

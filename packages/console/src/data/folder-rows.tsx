@@ -124,7 +124,8 @@ function useDetails(
   rows: readonly Row[],
 ): ReadonlyMap<Bytes, string> {
   const details = useSignal(new Map<Bytes, string>());
-  const [from, last] = [rows[0]?.name, rows.at(-1)?.name ?? ''];
+  const names = rows.filter(({ isFolder }) => !isFolder).map(({ name }) => name);
+  const [from, last] = [names[0], names.at(-1) ?? ''];
   useUntilAborted(
     async (signal) => {
       await sleep(REST_MS);
