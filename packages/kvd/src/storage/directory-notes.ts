@@ -92,7 +92,7 @@ export class DirectoryNotes {
       // All other errors come from reading the state anew or from the end of the process, not from the disk.
       if (error instanceof StoreError && error.kind === 'damaged') this.onStateDamage(error);
       else if (isUnreadable(error)) hurry();
-    });
+    }, givingWay(state));
   }
 
   /** On a full disk it uses the room of the reserve. If that fails, the next start finds it out again. */
@@ -104,4 +104,23 @@ export class DirectoryNotes {
       this.#ports.trace.event('warn', 'not-noted', { reason: String(error) });
     }
   }
+}
+
+/** The scrub gives way for this long after a slot was applied. */
+const BUSY_MS = 1_000;
+const PAUSE_MS_MAX = 200;
+
+/** Makes pauses while clients write, so that the scrub takes a quarter of the time. */
+function givingWay(state: KvState): (goOn: () => void) => void {
+  let [slot, beganMs, busyUntilMs] = [state.appliedThrough, performance.now(), 0];
+  return (goOn) => {
+    const nowMs = performance.now();
+    if (state.appliedThrough !== slot) [slot, busyUntilMs] = [state.appliedThrough, nowMs + BUSY_MS];
+    const begin = (): void => {
+      beganMs = performance.now();
+      goOn();
+    };
+    if (nowMs >= busyUntilMs) begin();
+    else setTimeout(begin, Math.min(PAUSE_MS_MAX, 3 * (nowMs - beganMs)));
+  };
 }

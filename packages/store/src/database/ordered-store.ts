@@ -132,17 +132,25 @@ export function writePages(
   step();
 }
 
-/** Calls `visit` for every pair of a range, page by page. An error that `visit` throws ends the reading. */
-export function forEachPair(reader: RangeReader, visit: (pair: Pair) => void, done: Done<void>): void {
+/**
+ * Calls `visit` for every pair of a range, page by page. An error that `visit` throws ends the reading. With `pause`, pages
+ * are small, and it says when to read the next one.
+ */
+export function forEachPair(
+  reader: RangeReader,
+  visit: (pair: Pair) => void,
+  done: Done<void>,
+  pause?: (goOn: () => void) => void,
+): void {
   const step = (): void => {
-    reader.next(1024, (error, pairs) => {
+    reader.next(pause ? 256 : 1024, (error, pairs) => {
       let failure = error;
       try {
         if (failure === null) for (const pair of pairs) visit(pair);
       } catch (thrown) {
         failure = thrown instanceof Error ? thrown : new Error(String(thrown));
       }
-      if (failure === null && pairs.length > 0) return step();
+      if (failure === null && pairs.length > 0) return pause ? pause(step) : step();
       reader.close();
       done(failure, undefined);
     });

@@ -393,8 +393,8 @@ export class KvState implements StateMachine {
    * Reads the whole state on disk, page by page, and compares it with its content hash. Errors: StoreError
    * damaged; the state must then be replaced by a snapshot, or dropped.
    */
-  scrub(done: Done<void>): void {
-    scrubState(this.store, done);
+  scrub(done: Done<void>, pause?: (goOn: () => void) => void): void {
+    scrubState(this.store, done, pause);
   }
 
   reload(done: Done<void>): void {

@@ -6,7 +6,14 @@ import type { Done } from '@kvd/replica';
 import { keyBytes } from '../../bytes/bytes.js';
 import { addSealed, Hash64 } from '../../bytes/content-hash.js';
 import { unseal } from '../../bytes/sealed.js';
-import type { KeyRange, OrderedStore, Pair, RangeReader, StoreOp } from '../../database/ordered-store.js';
+import {
+  forEachPair,
+  type KeyRange,
+  type OrderedStore,
+  type Pair,
+  type RangeReader,
+  type StoreOp,
+} from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { eachPair, firstPairs, run, type Steps, wait } from '../../steps.js';
 import { IdempotencyTable } from '../apply/idempotency.js';
@@ -262,13 +269,13 @@ export function checkedPair([key, record]: Pair): { readonly key: Buffer; readon
 
 /**
  * Reads the whole state on disk, page by page, and compares it with its content hash. Errors: StoreError
- * damaged, or the disk's.
+ * damaged, or the disk's. `pause` is called between pages, and says when to go on.
  */
-export function scrubState(store: OrderedStore, done: Done<void>): void {
+export function scrubState(store: OrderedStore, done: Done<void>, pause?: (goOn: () => void) => void): void {
   function* scrub(): Steps {
     const { head, reader } = consistentRange(store);
     const records = new StateRecords();
-    yield* eachPair(reader, records.addPair);
+    yield* wait<void>((read) => forEachPair(reader, records.addPair, read, pause));
     records.check(head);
   }
   run(store, scrub(), done);
