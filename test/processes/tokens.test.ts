@@ -120,6 +120,8 @@ t.test('tokens are made first, and then they count', async (t) => {
 
   t.comment('the log of the replicas');
   await logged('rights-changed', { what: 'token-create', name: 'ann' });
+  const lines = cluster.ids.map((id) => cluster.log(id)).join();
+  t.match(lines, /"name":"ann","rights":"[^}]*write \\"a\/\\"[^}]*ends \d+/, 'with the rights that it got');
   await logged('rights-changed', { what: 'auth-enable', name: 'admin' });
   await logged('request-refused', { reason: 'the token ann may not read "c"' });
   await logged('read', { by: 'ann' });

@@ -208,7 +208,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     await until(async () => {
       const answer = await post('/v3/auth/authenticate', { name: 'admin', password: 'guessed' });
       t.match(answer, { message: /authentication failed/ });
-      return lines(cluster.log(1), 'no token has this name').length > 0;
+      return lines(cluster.log(1), 'no token has the name \\"admin').length > 0;
     }, 'a wrong password to be logged');
     const created = await runProgram(
       kvctlBin,

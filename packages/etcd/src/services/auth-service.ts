@@ -97,7 +97,11 @@ export const AUTH = [
         if (!report.enabled) throw status('authNotEnabled');
         const isOwn = isToken && name !== '' && report.name === name;
         const token = isOwn ? password : await logins.logIn(name, password, caller);
-        if (token === null) throw status('authFailed', 'no token has this name and password');
+        // Somebody may have typed a secret as the name.
+        const user = name.startsWith(TOKEN_PREFIX)
+          ? 'this name'
+          : `the name ${JSON.stringify(name.slice(0, 64))}`;
+        if (token === null) throw status('authFailed', `no token has ${user} and this password`);
         return { token };
       },
     ),

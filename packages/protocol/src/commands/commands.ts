@@ -280,6 +280,10 @@ export interface RightsChange {
   readonly name: string;
   /** The role that changed, or was given or taken; empty: none. */
   readonly role: string;
+  /** Was a role, or a right of a role, given or taken? */
+  readonly given?: boolean;
+  /** All that the token may do from now on, or the one right of the role, in words. */
+  readonly rights?: string;
   /** The token that asked for it; empty: it came without one, or from the owner of a machine. */
   readonly by: string;
 }

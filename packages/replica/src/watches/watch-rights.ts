@@ -38,8 +38,8 @@ export class WatchRights {
     if (rights === this.judged && rights.version === this.version) return;
     this.judged = rights;
     this.version = rights.version;
-    for (const { what, name, role, by } of rights.takeNews())
-      this.trace.event('info', 'rights-changed', { what, name, ...(role !== '' && { role }), by });
+    for (const { what, name, role, ...more } of rights.takeNews())
+      this.trace.event('info', 'rights-changed', { what, name, ...(role !== '' && { role }), ...more });
     this.judgeAll();
   }
 

@@ -27,6 +27,7 @@ import {
   OWN_TOKEN,
   password,
   type Password,
+  type RangeGrant,
   record,
   type RightsChange,
   type RightsCommand,
@@ -270,6 +271,9 @@ export class RightsTable extends Table {
         what: command.type,
         name: 'name' in command ? command.name : '',
         role: 'role' in command ? command.role : '',
+        ...('given' in command && { given: command.given }),
+        ...('grant' in command && { rights: rangeText(command.grant) }),
+        ...('rights' in command && { rights: rightsText(this.byName.get(command.name) as Kept) }),
         by: call.by,
       });
     return result;
@@ -577,6 +581,21 @@ function ownMore({ ranges, roles }: MoreRights = NO_MORE): MoreRights {
     })),
     roles: [...new Set(roles)].toSorted(),
   };
+}
+
+const keyText = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toString());
+const rangeText = ({ access, from, to }: RangeGrant): string =>
+  `${access} ${keyText(from)} to ${keyText(to)}`;
+
+function rightsText({ token: { rights, more } }: Kept): string {
+  return [
+    ...(rights.admin ? ['admin'] : []),
+    ...rights.grants.map(({ access, prefix }) => `${access} ${keyText(prefix)}`),
+    ...more.ranges.map(rangeText),
+    ...more.roles.map((role) => `role ${role}`),
+    ...(rights.rate > 0 ? [`rate ${rights.rate}`] : []),
+    ...(rights.endsMs > 0 ? [`ends ${rights.endsMs}`] : []),
+  ].join(', ');
 }
 
 function withRole(token: StoredToken, role: string, given: boolean): StoredToken {
