@@ -99,6 +99,7 @@ const CASES: Readonly<Record<string, Cases>> = {
   KvdFewOpenFiles: simply('process_open_fds 1', always(950), always(800), {
     'process_max_fds 1': always(1_000),
   }),
+  KvdTokenCrowds: simply('kvd_token_held_back 1 token="shop"', YES, '0x15 1x4'),
   KvdClockWrong: simply('kvd_clock_offset_seconds 1', always(-6), always(2)),
   KvdArchiveBehind: {
     fires: {

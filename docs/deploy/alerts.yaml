@@ -84,6 +84,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Replica {{ $labels.replica }} has {{ $value }} open files, and may soon take no connection."
+      - alert: KvdTokenCrowds
+        expr: kvd_token_held_back == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The token {{ $labels.token }} keeps writing more than its share of the cluster."
       - alert: KvdClockWrong
         expr: abs(kvd_clock_offset_seconds) > 5
         for: 5m

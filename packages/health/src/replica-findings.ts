@@ -43,6 +43,7 @@ export function* judgeReplica(replica: ReplicaHealth, cluster: Surroundings): It
   if (replica.error !== '') return yield unreachable(replica, cluster);
   yield* judgeWork(replica, cluster);
   yield* judgeDisk(replica, cluster);
+  yield* judgeTokens(replica);
   yield* judgeClock(replica);
   yield* judgeTls(replica, cluster);
 }
@@ -120,6 +121,15 @@ function copied(copying: Readonly<Record<string, unknown>>): string {
 
 export function mebibytes(bytes: number): string {
   return `${Math.floor(bytes / 1024 ** 2)} MiB`;
+}
+
+function* judgeTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
+  for (const use of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
+    yield note(
+      id,
+      `The token ${textIn(use, 'token')} sends ${numberIn(use, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(use, 'bytesPerSecond') / 1024)} KiB a second. Its writes wait, so that those of others can pass. --rate bounds it.`,
+      'kvctl token update --help',
+    );
 }
 
 function* judgeDisk(replica: ReplicaHealth, { up }: Surroundings): Iterable<Finding> {

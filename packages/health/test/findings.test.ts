@@ -119,6 +119,14 @@ test('a disk that damaged something is told of', async (t) => {
   );
 });
 
+test('a token that is held back is named, and no other', async (t) => {
+  const use = { token: 'shop', requestsPerSecond: 9_000, bytesPerSecond: 2_048, heldBack: true };
+  const busiest = [use, { ...use, token: 'quiet', heldBack: false }];
+  const told = said(up(1, { busiest }), up(2), up(3));
+  t.equal(told.length, 1);
+  t.match(told[0], /^note: The token shop sends 9000 requests and 2 KiB a second/);
+});
+
 test('a copy of the data says how far it is', async (t) => {
   const copying = { from: 1, bytes: 300 * 1024 ** 2, ofBytes: 900 * 1024 ** 2, leftMs: 45_000 };
   t.same(said(up(1), up(2), up(3, { role: 'learner', appliedThrough: 0, copying })), [

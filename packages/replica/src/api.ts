@@ -21,6 +21,7 @@ import type {
 } from '@kvd/protocol';
 import type { HistoryBounds, HistoryKept } from './leadership/retention.js';
 import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
+import type { TokenUse } from './requests/fair-shares.js';
 
 /** The roles of a replica that can be killed and rebuilt on their own (chaos). */
 export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
@@ -161,6 +162,8 @@ export interface ReplicaStatus {
   /** Are rights on, as far as this replica knows? A witness never does. */
   readonly needsToken: boolean;
   readonly pendingRequests: number;
+  /** Absent: no token has asked this replica as the leader in the last seconds. */
+  readonly busiest?: readonly TokenUse[];
   readonly watches: number;
   /** The history through this revision is compacted. Reads below it are refused. */
   readonly compactRevision: Revision;

@@ -150,7 +150,7 @@ export interface StateMachine {
   refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null;
   auth(token: TokenId, wallMs: number, list: boolean): AuthReport;
   readonly hasLeases: boolean;
-  /** Leases that have ended by `nowMs`, at most `max`, the earliest first. */
+  /** Leases that have ended by `nowMs`, at most `max`. Their owners take turns. */
   dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[];
 
   /** Reads from memory or disk; throws if the record is damaged. */

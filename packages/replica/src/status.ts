@@ -11,6 +11,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
   const { copying } = replica.keeper;
   const [role, reason] = roleOf(replica, phase, votes, founded);
   const catchingUp = whyCatchingUp(replica);
+  const busiest = replica.requests.shares.busiest((token) => state.rights.nameOf(token));
   return {
     id: identity.replicaId,
     address: options.address,
@@ -30,6 +31,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
     down: [...replica.down],
     needsToken: state.rights.enabled,
     pendingRequests: replica.requests.unanswered,
+    ...(busiest.length > 0 && { busiest }),
     watches: replica.watches.size,
     compactRevision: state.compactRevision,
     history: describeHistory(state, options.history),

@@ -5,6 +5,7 @@ import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import type { StateMachine } from '../src/ports.js';
 import { refusalOfCommand } from '../src/requests/asking.js';
 import { Batcher } from '../src/requests/batcher.js';
+import { FairShares } from '../src/requests/fair-shares.js';
 import { Pending } from '../src/requests/pending.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
 import { TurnQueue } from '../src/requests/turns.js';
@@ -82,7 +83,7 @@ test('few scans run at once, another token comes next, and nobody reads for thos
 
 test('a command of another token goes into the next batch, and finds room', async (t) => {
   const limits = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
-  const batcher = new Batcher(limits, new ClusterClock(20, 400));
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairShares(20));
   const add = (token: TokenId): boolean => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array(500) } as const;
     if (!batcher.hasRoomFor(token)) return false;
@@ -96,6 +97,54 @@ test('a command of another token goes into the next batch, and finds room', asyn
     requests.map(({ token }) => token),
     [SMALL, ADMIN],
   );
+});
+
+test('a token has all slots while it is alone, and only its share while another one asks', async (t) => {
+  const shares = new FairShares(20);
+  const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
+  const ballot = { counter: 1, replicaId: 1 };
+  const add = (token: TokenId, count: number, bytes = 128): void => {
+    for (let i = 0; i < count; i += 1) {
+      const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array(bytes) } as const;
+      const pending = pendingOf(token, request);
+      shares.onRequest(pending);
+      batcher.add(pending, request.command);
+    }
+  };
+  let slot = 0;
+  const propose = (): TokenId[] => {
+    const { requests = [] } = batcher.take(ballot, 0, 0) ?? {};
+    batcher.onProposed(++slot, ballot, requests);
+    return requests.map(({ token }) => token);
+  };
+  const pass = (ms: number): void => {
+    for (let i = 0; i < ms / 20; i += 1) shares.tick();
+  };
+  add(SMALL, 20_000);
+  add(OWN_TOKEN, 1);
+  t.equal(propose().length, 4_096, 'what replicas ask for themselves is no company');
+  add(ADMIN, 1);
+  t.equal(propose().length, 129);
+  t.notOk(batcher.hasNext);
+  add(ADMIN, 3, 500_000);
+  t.same(propose(), [ADMIN], 'the other one passes, and a large command is a whole share');
+  t.notOk(batcher.hasNext);
+  batcher.onApplied({ slot: 2, value: { type: 'noop' } }, []);
+  t.equal(propose().length, 128, 'the end of a slot makes room');
+  pass(2_000);
+  t.same(
+    shares.busiest((token) => token),
+    [
+      { token: SMALL, requestsPerSecond: 10_000, bytesPerSecond: 1_280_000, heldBack: true },
+      { token: ADMIN, requestsPerSecond: 2, bytesPerSecond: 750_064, heldBack: true },
+    ],
+  );
+  batcher.giveBack();
+  add(SMALL, 5_000);
+  t.equal(propose().length, 128, 'nothing of a leadership that is over stays counted');
+  pass(10_000);
+  t.equal(propose().length, 4_096, 'the other one has gone');
 });
 
 test('a client cannot fill the log with commands that need no right', async (t) => {

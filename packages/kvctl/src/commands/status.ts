@@ -27,6 +27,7 @@ const SOMETIMES = [
   'tls',
   'repairs',
   'history',
+  'busiest',
 ] as const;
 /** All other JSON fields, in this order. They are null for a replica that cannot be reached. */
 const FIELDS = [

@@ -53,6 +53,7 @@ const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'foundin
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
 const PARTS = ['log', 'state'];
 const SLOW = 'How long a synced write of the log takes, stalls included';
+const BUSIEST = 'of the five tokens that ask the leader most';
 const LAG_BUCKETS_SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
 
@@ -146,6 +147,13 @@ export class Metrics {
         ['kvd_cut_through_slot', 'Slots up to this one are no longer in the log', (now) => now.cutThrough],
         ['kvd_revision', 'Latest revision', (now) => now.revision],
         ['kvd_pending_requests', 'Requests that wait for an answer', (now) => now.pendingRequests],
+        ['kvd_token_requests_per_second token', `Requests ${BUSIEST}`, byToken('requestsPerSecond')],
+        ['kvd_token_bytes_per_second token', `Bytes of changes ${BUSIEST}`, byToken('bytesPerSecond')],
+        [
+          'kvd_token_held_back token',
+          '1 while its writes wait, so that others can pass',
+          byToken('heldBack'),
+        ],
         ['kvd_http_requests_active', 'HTTP requests being worked on', sources.httpRequests],
         ['kvd_replica_slow_seconds', SLOW, () => slowMs() / 1e3],
         ['kvd_replica_slow_ms', `${SLOW}: kvd_replica_slow_seconds in ms`, slowMs],
@@ -375,6 +383,10 @@ export class Metrics {
       });
     }
   }
+}
+
+function byToken(field: 'requestsPerSecond' | 'bytesPerSecond' | 'heldBack'): Row[2] {
+  return ({ busiest = [] }) => Object.fromEntries(busiest.map((use) => [use.token, use[field]]));
 }
 
 function byName<Name extends string>(names: readonly Name[], read: (name: Name) => Reading): Reading {

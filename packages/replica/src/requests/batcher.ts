@@ -6,6 +6,7 @@ import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
 import { type CommandResult, hasRoomFor, Holdings, type TokenId } from '@kvd/protocol';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
+import type { FairShares } from './fair-shares.js';
 import type { Pending } from './pending.js';
 import { TurnQueue } from './turns.js';
 
@@ -15,6 +16,7 @@ interface Proposed {
   readonly requests: (Pending | null)[];
   /** Was the value proposed in the present leadership? Then it will be chosen soon. */
   isUnderWay: boolean;
+  readonly tick: number;
 }
 
 export interface BatcherLimits {
@@ -36,10 +38,16 @@ export class Batcher {
   constructor(
     private readonly limits: BatcherLimits,
     private readonly clock: ClusterClock,
+    private readonly shares: FairShares,
   ) {}
 
   get waiting(): number {
     return this.queue.size;
+  }
+
+  /** Does a command wait whose token has room in its share? */
+  get hasNext(): boolean {
+    return this.queue.size > 0 && (!this.shares.areOn || this.queue.passOver(this.shares.hasRoom));
   }
 
   hasRoomFor(token: TokenId): boolean {
@@ -82,13 +90,14 @@ export class Batcher {
     const commands: Uint8Array[] = [];
     let bytes = 0;
     while (requests.length < this.limits.batchCommands) {
-      const pending = this.queue.peek();
+      const pending = this.hasNext ? this.queue.peek() : undefined;
       if (pending === undefined) break;
       const command = commandOf(pending);
       if (commands.length > 0 && bytes + command.length > this.limits.batchBytes) break;
       this.queue.take();
       this.count(pending.token, -command.length);
       if (pending.answered) continue;
+      this.shares.onProposed(pending, command.length);
       requests.push(pending);
       commands.push(command);
       bytes += command.length;
@@ -107,7 +116,7 @@ export class Batcher {
     if (earlier) this.end(earlier);
     for (const pending of requests) pending.entered = true;
     this.underWay += requests.length;
-    this.proposed.set(slot, { ballot, requests, isUnderWay: true });
+    this.proposed.set(slot, { ballot, requests, isUnderWay: true, tick: this.shares.nowTick });
     return earlier === undefined ? [] : stillWaiting(earlier);
   }
 
@@ -121,6 +130,7 @@ export class Batcher {
     this.proposed.delete(entry.slot);
     this.end(proposed);
     if (results.length === 0 || !isOf(proposed.ballot, entry.value)) return stillWaiting(proposed);
+    this.shares.onApplied(proposed.tick);
     for (const [i, pending] of proposed.requests.entries()) {
       pending?.reply({ type: 'result', result: results[i] as CommandResult });
     }
@@ -164,7 +174,9 @@ export class Batcher {
   }
 
   private end(proposed: Proposed): void {
-    if (proposed.isUnderWay) this.underWay -= proposed.requests.length;
+    if (!proposed.isUnderWay) return;
+    this.underWay -= proposed.requests.length;
+    this.shares.onEnded(proposed.requests);
     proposed.isUnderWay = false;
   }
 }

@@ -23,6 +23,7 @@ import type { ReplySink } from '../api.js';
 import type { Moment, StateMachine } from '../ports.js';
 import { TokenLimits, withToken } from './asking.js';
 import { Batcher } from './batcher.js';
+import { FairShares } from './fair-shares.js';
 import { Forwards, ToldAnswers } from './forwards.js';
 import { JobDesk } from './job-desk.js';
 import { deadlineOf, type Outstanding, Pending } from './pending.js';
@@ -56,6 +57,7 @@ export class RequestServer {
   lastCommands = 0;
   private readonly outstanding: Outstanding = { count: 0 };
   readonly limits: TokenLimits;
+  readonly shares: FairShares;
   private readonly batcher: Batcher;
   private readonly stateQueue = new StateQueue();
   private readonly reader: StateReader;
@@ -82,7 +84,9 @@ export class RequestServer {
     this.state = replica.ports.state;
     this.tickMs = tickMs;
     this.limits = new TokenLimits(this.outstanding, (token) => this.state.rights.rateOf(token), tickMs);
-    this.batcher = new Batcher({ batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX }, replica.clock);
+    this.shares = new FairShares(tickMs);
+    const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
+    this.batcher = new Batcher(limits, replica.clock, this.shares);
     this.reader = new StateReader(this.state, {
       isReadable: (slot) =>
         (replica.serving.refusal ?? replica.serving.staleRefusal) === null &&
@@ -146,6 +150,7 @@ export class RequestServer {
   /** Takes a mutation or a linearizable read as the leader. */
   private lead(pending: Pending): void {
     pending.attempts += 1;
+    this.shares.onRequest(pending);
     const { request } = pending;
     if (request.type === 'members' && pending.changes && !this.mayBeGuarded)
       this.replica.membership.ask(pending, request);
@@ -265,7 +270,7 @@ export class RequestServer {
 
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
-    if (batcher.waiting === 0 || !node.canPropose || this.replica.membership.wantsQuiet) return false;
+    if (!batcher.hasNext || !node.canPropose || this.replica.membership.wantsQuiet) return false;
     return (node.diskIsIdle && batcher.isWorthASlot) || batcher.isFull;
   }
 
@@ -382,6 +387,7 @@ export class RequestServer {
     this.wallMs = wallMs;
     this.agreedMs = agreedMs;
     this.limits.tick();
+    this.shares.tick();
     for (const pending of this.takeHeld()) this.route(pending);
     if (this.nowTick % SWEEP_TICKS === 0) this.sweep();
     this.told.sweep();

@@ -59,6 +59,18 @@ export class TurnQueue<T> {
     line.push(item);
   }
 
+  /** Moves the tokens that may not go on behind the first one that may. Returns false if none may. */
+  passOver(mayGoOn: (token: TokenId) => boolean): boolean {
+    let left = this.lines.size;
+    for (const [token, line] of this.lines) {
+      if (left-- === 0) break;
+      if (mayGoOn(token)) return true;
+      this.lines.delete(token);
+      this.lines.set(token, line);
+    }
+    return false;
+  }
+
   /** The item that take() returns next; undefined: there is none. */
   peek(): T | undefined {
     for (const line of this.lines.values()) return line.peek();

@@ -4,6 +4,7 @@
  */
 import { type Command, type CommandResult, encodeCommand } from '@kvd/protocol';
 import { test } from 'tap';
+import { LeaseTable } from '../../src/running/apply/leases.js';
 import type { KeyRange, RangeReader } from '../../src/database/ordered-store.js';
 import { KvState, MemoryContent, MemoryStore } from '../../src/index.js';
 import { formatStateOps, freshState } from '../../src/running/state/state-loader.js';
@@ -124,6 +125,13 @@ test('leases that end at the same time end in portions', async (t) => {
   for (const [n, lease] of leases.entries())
     for (let i = 0; i < 4; i += 1) await run(state, [txnOfPuts(n * 10_000 + i * 1000, 1000, lease)]);
   t.strictSame(state.dueLeases(2000, 64), leases.slice(0, 2), 'no more than 10,000 keys at once');
+});
+
+test('a lease does not wait for thousands of another owner that ended before it', async (t) => {
+  const leases = new LeaseTable();
+  for (let id = 1; id <= 5_000; id += 1) leases.grant({ id }, { ttlMs: 1, expiresMs: id, owner: 'crowd' });
+  leases.grant({ id: 5_001 }, { ttlMs: 1, expiresMs: 9_000, owner: 'lock' });
+  t.strictSame(leases.due(9_000, 4), [1, 5_001, 2, 3]);
 });
 
 test('whether keys are deleted together or one by one, results and hashes are the same', async (t) => {

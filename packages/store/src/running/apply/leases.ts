@@ -158,8 +158,9 @@ export class LeaseTable extends Table {
   }
 
   /**
-   * The leases that are due, those that end first first. At most `max`, and no more than have DUE_KEYS_MAX
-   * keys together, because all of them end in one go.
+   * The leases that are due. Owners take turns, so that nobody's lock waits for thousands of leases of another one; of
+   * each, those that end first come first. At most `max`, and no more than have DUE_KEYS_MAX keys together, because all
+   * of them end in one go.
    */
   due(now: ClusterMs, max: number): LeaseId[] {
     if (now < this.nextDueMs) return [];
@@ -170,9 +171,18 @@ export class LeaseTable extends Table {
       this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
     }
     due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
+    const rounds: LeaseState[][] = [];
+    const taken = new Holdings();
+    for (const lease of due) {
+      const round = taken.of(lease.owner);
+      if (round === max) continue;
+      (rounds[round] ??= []).push(lease);
+      taken.add(lease.owner, 1);
+    }
+    const next = rounds.flat().slice(0, max);
     let keys = 0;
-    const last = due.findIndex((lease) => (keys += lease.keys.size) > DUE_KEYS_MAX);
-    return due.slice(0, last < 0 ? max : Math.min(max, Math.max(1, last))).map(({ id }) => id);
+    const last = next.findIndex((lease) => (keys += lease.keys.size) > DUE_KEYS_MAX);
+    return next.slice(0, last < 0 ? max : Math.max(1, last)).map(({ id }) => id);
   }
 
   page(lease: LeaseId, after: LeaseId, now: ClusterMs, revision: Revision): LeasesPage {
