@@ -10,16 +10,14 @@ await kv.delete('address/bob');
 
 const sent = await kv.mirror({ prefix: 'sent/welcome-' });
 const changes = sent.changes();
-const worker = mails.work(async (job) => {
+async function send(job) {
   const address = await kv.get(`address/${job.data.name}`);
   if (address === undefined) throw new Error(`${job.data.name} has no address`);
   // A mail goes out here. The end of the job, and the note that it was sent, are one change.
   await job.finish(op.put(`sent/${job.id}`, address.value));
-});
-
-const failures = await kv.mirror({ prefix: 'kvd/queue/mails/failed/' });
-const failed = failures.changes();
-while (failures.size === 0) await failed.next();
+}
+let worker;
+await new Promise((onFailed) => (worker = mails.work(send, { onFailed })));
 for await (const { id, attempts, error } of mails.failed())
   console.log(`${id} failed ${attempts} times: ${error.split('\n', 1)[0]}`);
 await kv.put('address/bob', 'bob@example.com');
