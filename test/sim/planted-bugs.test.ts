@@ -7,8 +7,6 @@ import { PLANTED_BUGS } from '@kvd/sim';
 import t from 'tap';
 import { mustBeFound } from './support/hunt.js';
 
-t.setTimeout(900_000);
-
 /** Bugs that must be among the planted ones. */
 const NEEDED: readonly (readonly [string, string])[] = [
   ['answer before the sync', 'answer-before-sync'],

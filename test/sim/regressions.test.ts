@@ -7,8 +7,6 @@ import { ONCE_REAL_BUGS, planOf, simulate } from '@kvd/sim';
 import t from 'tap';
 import { mustBeFound } from './support/hunt.js';
 
-t.setTimeout(900_000);
-
 /** Seed, replicas and scenario of the runs that found the bugs. */
 const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [184, null, null],

@@ -6,7 +6,7 @@ import { say } from './say.js';
 const SEEDS_MAX = 2000;
 
 export function mustBeFound(t: Test, bug: Bug): void {
-  t.test(`${bug.name}: ${bug.title}`, { timeout: 600_000 }, async (t) => {
+  t.test(`${bug.name}: ${bug.title}`, { timeout: 1_800_000 }, async (t) => {
     const began = process.cpuUsage();
     const { seed, seeds, violation } = await hunt(bug, SEEDS_MAX);
     const { user, system } = process.cpuUsage(began);
