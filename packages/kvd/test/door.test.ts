@@ -52,6 +52,16 @@ test('a replica whose state is behind goes by what the leader says', async (t) =
   t.equal(await door.refusalOf(ADMIN, ''), null, 'where a member is old, rights are off');
 });
 
+test('a witness that hears that rights are on forgets whom it let in before', async (t) => {
+  const world: World = { leader: OFF, here: null };
+  const door = doorOf(true, world);
+  t.equal(await door.refusalOf(ADMIN, ''), null);
+  world.leader = ANN;
+  t.match(await door.refusalOf(ADMIN, 'a'), { code: 'KVD_FORBIDDEN' });
+  world.leader = null;
+  t.match(await door.refusalOf(ANY_TOKEN, ''), { code: 'KVD_UNAUTHENTICATED' });
+});
+
 test('a witness lets in whom the leader lets in, and remembers', async (t) => {
   const world: World = { leader: null, here: null };
   const fresh = doorOf(true, world);

@@ -149,6 +149,8 @@ export class Door {
       this.#isBlind = false;
       return;
     }
+    // What was said while rights were off lets nobody in once they are on.
+    if (report.enabled !== this.#isOn) this.#known.clear();
     if (this.#known.size >= KNOWN_MAX) this.#forget();
     this.#known.set(token, { report, atMs: performance.now() });
     this.#isOn = report.enabled;
