@@ -44,7 +44,7 @@ export const CORE_BUGS: readonly Bug[] = [
   {
     name: 'foreign-chosen-through',
     title: "a follower trusts chosenThrough for entries of another ballot than the leader's",
-    seed: 4,
+    seed: 15,
     ...withRules({ isWhatWasChosen: () => true }),
   },
   {
@@ -66,7 +66,7 @@ export const CORE_BUGS: readonly Bug[] = [
   {
     name: 'double-vote',
     title: 'a vote that arrives twice counts twice',
-    seed: 6,
+    seed: 14,
     ...withCore(DoubleCountingCore),
   },
   {

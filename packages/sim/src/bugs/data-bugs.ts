@@ -27,6 +27,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'overtaken-batch-counts',
     title: 'the batch of an overtaken leader is carried out if it is chosen later',
     scenario: 'two-leaders',
+    seed: 7,
     ...inClass(modelOf, 'isOvertaken', () => () => false),
   },
   {
@@ -92,6 +93,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'all-go-with-programs',
     title: 'where the history of programs is compacted, that of all keys is',
     scenario,
+    seed: 17,
     ...compactingThrough(({ diskHead }) =>
       Math.max(diskHead.compactRevision, diskHead.programsCompactRevision),
     ),
@@ -164,7 +166,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'outcome-without-fence',
     title: 'an operation that is reported as never done is not fenced',
     scenario,
-    seed: 1,
+    seed: 35,
     ...inClass(modelOf, 'outcome', (outcome, model) => (session, sequence, ...rest) => {
       const result = outcome(session, sequence, ...rest);
       if (result.type === 'outcome' && result.outcome.status === 'never') forget(model, session, sequence);
@@ -175,6 +177,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'partial-txn',
     title: 'a transaction that fails does the operations before the one that failed',
     scenario,
+    seed: 25,
     ...inClass(modelOf, 'txn', (txn) => (command, ...rest) => {
       const result = txn(command, ...rest);
       if (result.type === 'error')
@@ -209,6 +212,7 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'range-compared-in-part',
     title: 'a compare of a range looks at the first key alone',
     scenario,
+    seed: 13,
     ...inClass(modelOf, 'live', (live) => (...args) => {
       const liveIn = live(...args);
       return (range) => {

@@ -70,7 +70,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'limit-exceeded',
     title: 'the limit of a queue counts each revision by itself',
     scenario,
-    seed: 5,
+    seed: 39,
     ...inClass(dealerOf, 'deal', (deal) => (draft, queue, ...rest) => {
       queue.begun = [];
       deal(draft, queue, ...rest);
@@ -80,7 +80,7 @@ export const JOB_BUGS: readonly Bug[] = [
     name: 'schedule-missed',
     title: 'a schedule moves on without adding its job',
     scenario,
-    seed: 14,
+    seed: 15,
     ...inClass(
       dealerOf,
       'operationsOf',

@@ -123,7 +123,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a witness that lags skips to where a log was cut by a snapshot',
     replicas: 7,
     scenario: 'witness-far-behind',
-    seed: 73,
+    seed: 66,
     replica: forgetInstalls,
   },
   {
@@ -143,7 +143,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a leader proposes in the slots of a new configuration without promises of its prepare quorum',
     replicas: 3,
     scenario: 'quorums-change',
-    seed: 16,
+    seed: 54,
     ...withRules({ holdsPromises: () => true }),
   },
   {
@@ -158,6 +158,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a snapshot has only the latest configuration, and not those of the last alpha slots',
     replicas: 3,
     scenario: 'members-come-and-go',
+    seed: 20,
     state: (state) =>
       wrap(
         state,

@@ -11,7 +11,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: 'what is passed on to the leader is numbered from 1 in every life (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
-    seed: 80,
+    seed: 39,
     replica: ({ requests: { forwards } }) => {
       forwards.nextId = 1;
     },
@@ -21,7 +21,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: "a replica that stops says 'nothing was done' of what it passed on (seed 100683)",
     replicas: 3,
     scenario: 'rolling-restart',
-    seed: 81,
+    seed: 42,
     replica: ({ requests }) =>
       wrap(requests, 'failAll', (failAll) => (code, message) => {
         for (const pending of requests.requests) pending.forwardId = 0;
@@ -33,6 +33,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: 'a state with a damaged record is read anew and believed, again and again (seed 10218)',
     replicas: 3,
     scenario: 'damaged-record',
+    seed: 4,
     replica: ({ keeper: { trust } }) =>
       wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
   },
@@ -51,7 +52,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: 'a replica without a state to give says nothing when asked for it (seed 20028)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 39,
+    seed: 61,
     replica: ({ keeper }) =>
       wrap(keeper, 'onPeerMessage', (onPeerMessage) => (from, message) => {
         if (message.type !== 'snapshot-fetch' || keeper.trust.isTrusted) onPeerMessage(from, message);
@@ -92,7 +93,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: 'a state in trouble takes a snapshot that its log does not reach back to (seed 514023)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 56,
+    seed: 34,
     replica: ({ keeper }) => {
       keeper.objectionTo = () => '';
     },
@@ -102,6 +103,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: 'snapshots that their receivers gave up keep the places of the sender (seed 574995)',
     replicas: 4,
     scenario: 'snapshots-given-up',
+    seed: 11,
     replica: ({ keeper: { sender } }) => {
       sender.onGivenUp = () => undefined;
     },
@@ -111,6 +113,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title:
       'a replica that leads again goes on from its own old time, which nobody knew of (leaders-take-turns, seed 1)',
     scenario: 'leaders-take-turns',
+    seed: 7,
     replica: ({ clock }) =>
       wrap(clock, 'lead', (lead) => (ballot, stateMs) => lead(ballot, clock.read(stateMs))),
   },
@@ -119,6 +122,7 @@ export const ONCE_REAL_BUGS: readonly Bug[] = [
     title: 'a request that was passed on is taken twice when the network repeats it (seed 1512580446)',
     replicas: 3,
     scenario: 'bad-network',
+    seed: 17,
     replica: ({ inbox: { forwardsTaken } }) => {
       forwardsTaken.take = () => true;
     },

@@ -10,6 +10,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     name: 'lost-is-not-done',
     title: 'a client believes that an attempt on a broken line did nothing',
     replicas: 3,
+    seed: 30,
     ...inClass(anySender, 'onLineLost', (onLineLost) => (line, nowMs) => {
       const lost = [...line.outstanding.values()];
       onLineLost(line, nowMs);

@@ -30,6 +30,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'forgotten-promise',
     title: 'a restart forgets what was promised',
     scenario: 'quick-restarts',
+    seed: 7,
     log: (log) => void Object.assign(log, { recovered: { ...log.recovered, promised: ZERO_BALLOT } }),
   },
   {
@@ -83,6 +84,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'flush-without-mark',
     title: 'the state is flushed without the number of its last slot',
     scenario: 'torn-tail',
+    seed: 8,
     state: (state) =>
       wrap(insideOf(state), 'writeHead', (writeHead) => (head, ops, done) => {
         const { durableThrough } = state;
@@ -97,7 +99,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'values-after-records',
     title: 'values that are stored apart are written with the records that refer to them, and not before',
     scenario: 'crash-under-load',
-    seed: 63,
+    seed: 11,
     ...inClass(
       (state: KvState) => insideOf(state).store,
       'writeValues',
