@@ -226,6 +226,8 @@ class RunningDaemon implements Daemon {
     trace: Trace,
     certificates: Certificates | null,
   ) {
+    // The order: what the replica is made of, the replica, what watches it, then the doors. A part may name a later one
+    // only in a function, and none of those is called before the start.
     this.#options = options;
     this.#directory = directory;
     const { state } = directory.opened;
