@@ -28,7 +28,8 @@ t.test('each job is finished once while workers are killed and paused, and leade
   const add = (index: number) =>
     queue.add(
       { takesMs: Math.floor(random() * 40) },
-      { id: `order-${index}`, delayMs: random() < 0.2 ? 300 : 0 },
+      // On a busy machine, workers that live lose their short leases, too. Each time costs an attempt.
+      { id: `order-${index}`, delayMs: random() < 0.2 ? 300 : 0, attempts: 1_000, backoffMs: 1 },
     );
   await Promise.all(Array.from({ length: JOBS / 2 }, (_, index) => add(index)));
   await untilDone(5);

@@ -208,7 +208,11 @@ test('who shows a bad certificate is told why, and new files count without a res
     t.ok(names.length > 5);
     // Those of `kvctl archive run` come from there.
     const own = names.filter((name) => !name.startsWith('kvd_archive_'));
-    for (const name of new Set(own)) t.match(metrics, new RegExp(`^${name}\\{`, 'm'), `${file}: ${name}`);
+    for (const name of new Set(own)) {
+      // Those by token have a value only while one asks.
+      const line = name.startsWith('kvd_token_') ? `^# TYPE ${name} ` : `^${name}\\{`;
+      t.match(metrics, new RegExp(line, 'm'), `${file}: ${name}`);
+    }
   }
 
   authority.issue({ name: 'db3', hosts: HOSTS, days: -1 });
