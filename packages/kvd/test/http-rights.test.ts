@@ -18,7 +18,6 @@ const WRONG = [
   ['POST', '/v1/journals/audit?x', false],
   ['PUT', '/v1/kv/app/1?lease=x', true],
   ['DELETE', '/v1/kv?prefix=', true],
-  ['POST', '/v1/leases', true],
   ['POST', '/v1/queues/mail?attempts=x', true],
   ['PUT', '/v1/schedules/mail/daily', true],
 ] as const;

@@ -71,7 +71,7 @@ const COMMANDS = {
     },
     'reader writer admin',
   ],
-  'lease-grant': [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000 }, 'elsewhere writer admin'],
+  'lease-grant': [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1_000 }, 'elsewhere reader writer admin'],
   'lease-revoke': [{ type: 'lease-revoke', origin: NO_ORIGIN, lease: 70 }, 'writer admin'],
   'lease-keep-alive': [{ type: 'lease-keep-alive', lease: 80 }, 'admin'],
   'expire-leases': [{ type: 'expire-leases', leases: [70] }, EVERYBODY],

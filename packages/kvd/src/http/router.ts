@@ -196,7 +196,7 @@ const ROUTES: Readonly<Record<string, Route>> = {
   '/v1/folders': { GET: past(folders) },
   '/v1/search': { GET: past(search) },
   '/v1/watch': { isStream: true, GET: (call, { watches, reads }) => watches.serve(call, reads) },
-  '/v1/leases': { changeNeeds: SOME_WRITE, GET: listLeases, POST: plain(grantLease) },
+  '/v1/leases': { changeNeeds: ANY_TOKEN, GET: listLeases, POST: plain(grantLease) },
   '/v1/leases/': { GET: showLease, DELETE: plain(revokeLease) },
   '/v1/leases/*/keep-alive': { POST: plain(keepLeaseAlive) },
   '/v1/journals': { GET: listJournals, hint: 'POST /v1/journals/NAME adds an entry' },

@@ -7,18 +7,7 @@
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, Compare } from '../commands/commands.js';
 import { needsOfOperation } from '../operations/operations.js';
-import {
-  ADMIN,
-  ANY_TOKEN,
-  type Need,
-  NOTHING,
-  ofJournal,
-  ofSession,
-  range,
-  read,
-  SOME_WRITE,
-  write,
-} from './need.js';
+import { ADMIN, ANY_TOKEN, type Need, NOTHING, ofJournal, ofSession, range, read, write } from './need.js';
 
 type Rules = {
   readonly [Type in Command['type']]: (command: Extract<Command, { readonly type: Type }>) => readonly Need[];
@@ -39,7 +28,7 @@ const RULES: Rules = {
     ...success.flatMap(needsOfOperation),
     ...failure.flatMap(needsOfOperation),
   ],
-  'lease-grant': ({ origin }) => [...ofSession(origin.session), ...SOME_WRITE],
+  'lease-grant': ({ origin }) => [...ofSession(origin.session), { type: 'new-lease' }],
   'lease-revoke': ({ origin, lease }) => [...ofSession(origin.session), { type: 'lease', lease }],
   'lease-keep-alive': ({ lease }) => [{ type: 'lease', lease }],
   // Only the leader sends this. It ends what is due anyway, so it would do no harm if somebody else did.

@@ -18,6 +18,8 @@ export type Need =
   | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
   /** The right to write any key at all. */
   | { readonly type: 'some-write' }
+  /** The same below ETCD_LEVEL. From there on, any token. */
+  | { readonly type: 'new-lease' }
   /** The session that the token has opened. */
   | { readonly type: 'session'; readonly session: SessionId }
   /** The lease that the token was granted. */

@@ -100,7 +100,7 @@ export function refusalOf(
   if (asker === null) return NO_TOKEN_SHOWN;
   if (asker.admin) return null;
   for (const need of needs) {
-    if (need.type === 'some-write' && level >= ETCD_LEVEL) continue;
+    if (need.type === 'new-lease' && level >= ETCD_LEVEL) continue;
     const refusal = refusalOfOne(need, asker, owners);
     if (refusal !== null) return refusal;
   }
@@ -117,6 +117,7 @@ function refusalOfOne(need: Need, asker: Asker, owners: Owners): Refusal | null 
       return asker.backups
         ? null
         : forbidden(asker, `may not take backups: it needs the role ${BACKUP_ROLE}`);
+    case 'new-lease':
     case 'some-write':
       return asker.writable.isEmpty ? forbidden(asker, 'may not write anything') : null;
     case 'key':
