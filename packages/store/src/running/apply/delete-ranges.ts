@@ -248,6 +248,7 @@ export function* loadLeased(
   const prefix = generationPrefix(generation);
   const isOnDisk = (key: string): boolean => layers.every((layer) => layer.get(key) === undefined);
   const loaded = new Map<LeaseId, LoadedRange>();
+  if (leases.length === 0) return loaded;
   const reader = store.range();
   try {
     for (const lease of leases) {
