@@ -302,7 +302,8 @@ export class SimClient implements Caller, SenderHost<SimLine> {
 
   /** The connections to a replica broke. */
   onConnectionLost(to: ReplicaId): void {
-    for (const { line } of [...this.attempts.values()]) if (line.to === to) this.lose(line);
+    const lost = [...this.attempts.values()].filter(({ line }) => line.to === to);
+    for (const { line } of lost) this.lose(line);
   }
 
   private lose(line: SimLine): void {
