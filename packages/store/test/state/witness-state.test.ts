@@ -205,11 +205,8 @@ test('a witness answers no reads and gives no snapshot', async (t) => {
     returned = true;
     await t.rejects(answered, REFUSED);
   }
-  const nothing = await new Promise<SnapshotReader>((resolve) => {
-    state.openSnapshot((_error, reader) => resolve(reader));
-  });
   await t.rejects(
-    call<Uint8Array | null>((done) => nothing.next(1000, done)),
+    call<SnapshotReader>((done) => state.openSnapshot(done)),
     REFUSED,
   );
 });
