@@ -21,7 +21,6 @@ import type {
 } from '@kvd/protocol';
 import type { HistoryBounds, HistoryKept } from './leadership/retention.js';
 import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
-import type { TokenUse } from './requests/fair-shares.js';
 
 /** The roles of a replica that can be killed and rebuilt on their own (chaos). */
 export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
@@ -280,4 +279,14 @@ export interface ReplicaApi {
   campaign(): void;
   /** Hands over leadership, flushes, and stops. After `done`, nothing is sent or answered. */
   stop(done: () => void): void;
+}
+
+/** What a token asked of the leader in the last seconds. */
+export interface TokenUse {
+  readonly token: string;
+  readonly requestsPerSecond: number;
+  /** Of its commands. */
+  readonly bytesPerSecond: number;
+  /** Did its commands have to wait, so that those of others could pass? */
+  readonly heldBack: boolean;
 }

@@ -6,6 +6,7 @@
  * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order.
  */
 import { Holdings, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import type { TokenUse } from '../api.js';
 import type { Pending } from './pending.js';
 
 /** Work is counted in bytes, and a command costs this much besides its own. */
@@ -16,16 +17,6 @@ const SHARE = 32 * 1024;
 const COMPANY_MS = 10_000;
 const WINDOW_MS = 2_000;
 const BUSIEST_MAX = 5;
-
-/** What a token asked of the leader in the last seconds. */
-export interface TokenUse {
-  readonly token: string;
-  readonly requestsPerSecond: number;
-  /** Of its commands. */
-  readonly bytesPerSecond: number;
-  /** Did its commands have to wait, so that those of others could pass? */
-  readonly heldBack: boolean;
-}
 
 interface Used {
   requests: number;
