@@ -2,7 +2,7 @@
 import { tracingChannel } from 'node:diagnostics_channel';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import { compare, connect, type KvdError, op, type TracedRequest } from '@kvd/client';
+import { compare, connect, type KvdError, op, type TracedRequest, type TxnOperation } from '@kvd/client';
 import t from 'tap';
 import { startCluster } from '../support/cluster.js';
 
@@ -46,10 +46,15 @@ t.test('conditions and bounds that a call cannot keep are refused, and nothing i
         .then(op.delete('r/a'))
         .commit(loose({ ifAbsent: true })),
     () => kv.transact(loose({ compare: [compare.absent('r/a')], success: [op.delete('r/a')] })),
-    () => op.put('r/a', '2', loose({ ifAbsent: true })),
-    () => op.deleteRange(loose({ prefix: 'r/', limit: 1 })),
-    () => Reflect.apply(op.delete, null, ['r/a', { ifRevision: 1 }]),
-    () => Reflect.apply(op.get, null, ['r/a', { revision: 1 }]),
+    ...[
+      op.put('r/a', '2', loose({ ifAbsent: true })),
+      op.deleteRange(loose({ prefix: 'r/', limit: 1 })),
+      Reflect.apply(op.delete, null, ['r/a', { ifRevision: 1 }]) as TxnOperation,
+      Reflect.apply(op.get, null, ['r/a', { revision: 1 }]) as TxnOperation,
+    ].flatMap((operation) => [
+      () => kv.txn().then(operation).commit(),
+      () => kv.txn().else(operation).commit(),
+    ]),
     () => lock.delete(loose({ prefix: 'r/', limit: 1 })),
     () => journal.append('second', loose({ ifRevision: 1 })),
     () => journal.trim(loose({ before: 2, after: 1 })),

@@ -33,6 +33,9 @@ const IS_BINDING: ReadonlyMap<string, boolean> = new Map(
   [SHARED, BINDING].flatMap((names) => names.split(' ').map((name) => [name, names === BINDING] as const)),
 );
 
+/** What checkOptions throws. */
+export class BadOption extends KvdError {}
+
 export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
 
 /**
@@ -46,11 +49,11 @@ export function checkOptions(options: unknown, kept: readonly string[] = []): vo
   if (typeof options !== 'object' || Array.isArray(options)) return;
   for (const name in options) {
     const isBinding = IS_BINDING.get(name);
-    if (isBinding === undefined) throw bad(`there is no option '${name}'`);
+    if (isBinding === undefined) throw new BadOption('KVD_BAD_REQUEST', `there is no option '${name}'`);
     if (!isBinding || kept.includes(name)) continue;
     const value = (options as Record<string, unknown>)[name];
     if ((value !== undefined && value !== false) || name === 'ifUnchanged')
-      throw bad(`this call cannot keep '${name}', so nothing was done`);
+      throw new BadOption('KVD_BAD_REQUEST', `this call cannot keep '${name}', so nothing was done`);
   }
 }
 

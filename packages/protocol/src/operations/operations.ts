@@ -8,7 +8,7 @@ import type { JsonObject } from '../json/json-object.js';
 import { type Codec, codec, typed, Union, type Variants } from '../msgpack/codec.js';
 import type { Need } from '../rights/need.js';
 import { type Add, type AddDone, add } from './add.js';
-import { checkOptions } from './arguments.js';
+import { BadOption, checkOptions } from './arguments.js';
 import { type Append, type AppendDone, append } from './append.js';
 import { type Delete, type DeleteDone, deletion } from './delete.js';
 import { type DeleteRange, rangeDeletion } from './delete-range.js';
@@ -180,9 +180,19 @@ export const op = Object.fromEntries(
   ALL.flatMap(([, { build }]) => Object.entries(build)).map(([name, build]) => [
     name,
     (...given: never[]) => {
-      // A program may give a condition to an operation that has no options.
-      checkOptions(given[build.length]);
-      return build(...given);
+      try {
+        // A program may give a condition to an operation that has no options.
+        checkOptions(given[build.length]);
+        return build(...given);
+      } catch (error) {
+        if (!(error instanceof BadOption)) throw error;
+        // The transaction is refused when it is committed, where programs expect that.
+        return {
+          get type(): never {
+            throw error;
+          },
+        };
+      }
     },
   ]),
 ) as Together<Builders>;
