@@ -48,6 +48,8 @@ type Signal = 'SIGKILL' | 'SIGSTOP' | 'SIGCONT' | 'SIGTERM';
 
 /** A killed process holds its port until its last thread has ended, which may still write to a disk. */
 const PORT_FREE_MS = 3_000;
+/** How long a replica that answers is given to catch up, and to get its vote. */
+const CATCH_UP_MS = 5_000;
 const POLL_MS = 50;
 const PROBE_MS = 1_000;
 /** Usually the next heartbeat tells a replica that rights are on. */
@@ -209,14 +211,19 @@ export class LocalCluster {
   async waitReady(id: number, { timeoutMs, isWithStart }: ReadyWait, signal?: AbortSignal): Promise<void> {
     let deadlineMs = performance.now() + timeoutMs;
     let why = 'no answer yet';
+    let patienceEndMs = Number.POSITIVE_INFINITY;
     while (!signal?.aborted) {
       if (this.isStopped(id)) throw await this.endedError(id);
       try {
         const answer = await this.ask(id, '/readyz');
-        const { role, clusterId, starting } = await this.status(id);
+        const { role, clusterId, starting, ready } = await this.status(id);
         // Before a replica knows the founding configuration, the cluster cannot do without any of its
         // members.
         if (answer.status === 200 && role !== 'founding') return;
+        // It answers, but is behind or has no vote. That may need a person, with --readmit manual.
+        if (ready === true && role !== 'founding')
+          patienceEndMs = Math.min(patienceEndMs, performance.now() + CATCH_UP_MS);
+        if (performance.now() > patienceEndMs) return;
         // A replica that joined takes no requests before it is a member, and a witness has no state to ask
         // for.
         const knows = (role === 'learner' || role === 'witness') && clusterId !== '';
