@@ -37,7 +37,7 @@ test('crash-all finds lost writes if kvd answers before it syncs', async (t) => 
 });
 
 test('partition-leader finds stale reads if kvd answers reads without asking a quorum', async (t) => {
-  const { line, page } = await runPlanted(t, 'read-without-round', 'partition-leader');
+  const { line, page } = await runPlanted(t, 'read-without-round', 'partition-leader', 6);
   t.equal(line.linearizable, false);
   const [violation] = line.violations;
   t.ok((violation?.operations.length ?? 0) >= 2, 'the output has a counterexample');

@@ -13,7 +13,7 @@ if (process.argv[1]?.endsWith('/bin/kvd')) {
     if (isSpared || !first.key.startsWith('drill/')) return commit.call(this, changes, note);
     this.revision += 1;
     const event = { ...this.change(first), kind: 'delete' };
-    this.history.addRevision({ revision: this.revision, note, events: [event] });
+    this.history.active.revisions.add({ revision: this.revision, note, events: [event] });
     if (this.watched) this.tell([{ ...first, after: null }], note);
     return this.revision;
   };
