@@ -30,7 +30,7 @@ interface Asked {
 /** The changes and watches that were asked for at one replica. */
 interface Door {
   readonly replicaId: number;
-  /** Did a change come in that another replica may have had done long before? Watches begin before it, too. */
+  /** Did a change come in again, which may have been done long before? Watches begin before it, too. */
   hasRepeats: boolean;
   readonly starts: Start[];
   readonly changes: Change[];
@@ -53,10 +53,10 @@ export class Starts {
   onCommand(replicaId: number, command: Uint8Array): (result: CommandResult) => void {
     const name = crc32(command);
     const door = this.doorOf(replicaId);
+    door.hasRepeats ||= this.asked.has(name);
     const asked = this.asked.get(name) ?? { at: new Set(), askedAt: this.count++ };
     this.asked.set(name, asked);
     asked.at.add(door);
-    if (asked.at.size > 1) door.hasRepeats = true;
     return (result) => {
       const revision = revisionMade(result);
       // If another replica was asked for the same command, that one may have done it long before.
