@@ -112,7 +112,8 @@ test('the log is kept while an archive is away, over a restart, and no longer', 
   scene.readers.isAt('archive', 250);
   await scene.until(() => scene.kept.first > 200, 'the end of what it has');
   scene.readers.isAt('archive', 301);
-  await scene.until(() => !existsSync(scene.folder), 'the end of all files');
+  await scene.until(() => scene.events.length > 1, 'the word that nothing is kept');
+  t.notOk(existsSync(scene.folder));
   t.same(scene.events, ['log-kept', 'log-kept-no-more nobody needs it any more']);
 });
 
