@@ -223,6 +223,50 @@ t.test('a token with a rate waits for its turn', async (t) => {
   t.equal(await status(1, '/v1/kv/s/1', admin), 200, 'others do not wait, and the client did by itself');
 });
 
+t.test('a quota holds at every replica and door, and is shown beside the use', async (t) => {
+  const team = await secretOf(['token', 'create', 'team', '--write', 't/'], admin);
+  const kv = await client(team);
+  await kv.put('t/1', 'from before');
+  t.match(await kvctl(['token', 'update', 'team', '--max-keys', '2', '--max-bytes', '1kB'], admin), {
+    code: 0,
+  });
+  await kv.put('t/2', 'x');
+  const refusal = /quota exceeded: the token team has 2 keys, this adds 1, and --max-keys is 2/;
+  await t.rejects(kv.put('t/3', 'x'), { code: 'KVD_FORBIDDEN', outcome: 'not-done', message: refusal });
+  await t.rejects(kv.put('t/2', 'x'.repeat(1_000)), { message: /--max-bytes is 1000/ });
+  t.match(await kvctl(['put', 't/3', 'x'], team), { code: 4, stderr: refusal });
+  const limits = { maxKeys: 2, maxBytes: 1_000, used: { keys: 2, bytes: 18 } };
+  for (const id of cluster.ids) {
+    t.match(await (await ask(id, '/v1/kv/t/3', team, 'PUT')).text(), refusal, `replica ${id}`);
+    t.match(await (await ask(id, '/v1/auth', team)).json(), limits, 'a team sees its own use');
+  }
+  t.match(
+    jsonLines(await kvctl(['token', 'list'], admin)).find(({ name }) => name === 'team'),
+    limits,
+  );
+  const shown = ['token', 'list', '-o', 'text', '--token-file', path.join(cluster.dir, 'token')];
+  const { stdout } = await runProgram(kvctlBin, [...shown, '-e', cluster.address(2)]);
+  t.match(stdout, /^team {2}write "t\/" {2}keys 2 of 2, size 18 B of 1 kB/m);
+  await logged('rights-changed', { what: 'token-limit', rights: 'write "t/", maxKeys 2, maxBytes 1000' });
+  await kv.delete('t/1');
+  await kv.put('t/3', 'there is room again');
+
+  t.comment('bytes a second');
+  const slow = ['token', 'update', 'team', '--max-keys', 'none', '--max-bytes', 'none', '--rate-bytes', '10'];
+  t.match(await kvctl(slow, admin), { code: 0 });
+  await kv.put('t/4', 'x'.repeat(100_000));
+  for (const id of cluster.ids) {
+    const answer = await ask(id, '/v1/kv/t/5', team, 'PUT');
+    t.match([answer.status, await answer.text()], [429, /10 bytes a second/], `replica ${id}`);
+    t.equal(await status(id, '/v1/kv/t/4', team, 'DELETE'), 200, 'deleting does not wait');
+  }
+  for (const wrong of ['lots', '0', '1XB'])
+    t.match(await kvctl(['token', 'update', 'team', '--max-bytes', wrong], admin), {
+      code: 2,
+      stderr: /is no size/,
+    });
+});
+
 t.test('the owner of a machine gets another admin token, and nobody else does', async (t) => {
   const data = cluster.dataDir(2);
   const recovered = await secretOf(['auth', 'recover', '--data', data]);

@@ -71,6 +71,7 @@ export {
   SOME_WRITE,
   write,
 } from './rights/need.js';
+export * from './rights/quotas.js';
 export * from './rights/tokens.js';
 export * from './rights/refusal.js';
 export * from './shares.js';

@@ -81,6 +81,8 @@ export interface Rights {
   readonly changes: number;
   /** How often the token may ask in a second; 0: there is no limit. */
   rateOf(token: TokenId): number;
+  /** The same for the bytes that it writes. */
+  rateBytesOf(token: TokenId): number;
   /** Empty: there is no such token. */
   nameOf(token: TokenId): string;
   /** The cluster's time at which the next token ends; null: none does. */

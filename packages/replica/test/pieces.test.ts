@@ -538,7 +538,7 @@ function requestsTo(leader: number): {
     identity: RECOVERED.identity,
     options: { tickMs: 20, electionTimeoutMs: 5_000 },
     node,
-    ports: { state: { appliedThrough: 0, rights: { rateOf: () => 0 } } },
+    ports: { state: { appliedThrough: 0, rights: { rateOf: () => 0, rateBytesOf: () => 0 } } },
     steps: new Steps(1),
     ticks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },

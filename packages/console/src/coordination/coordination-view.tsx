@@ -1,7 +1,7 @@
 /** Locks, elections, leases, watchers, members and tokens, each with the command that changes it. */
 import { bytesIn, shown } from '../api/bytes.js';
 import { Command, Problem } from '../parts/basics.js';
-import { duration, moment, plural } from '../parts/format.js';
+import { bytes, count, duration, moment, plural } from '../parts/format.js';
 import { members, replicas } from '../state/cluster.js';
 import { rangeText } from '../state/key-range.js';
 import { route } from '../state/route.js';
@@ -206,10 +206,29 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
             {rightsOf(token)}
             {token.ends === undefined ? '' : `, until ${moment(Date.parse(token.ends))}`}
           </span>
+          <Use {...token} />
           <Command text={`kvctl token revoke ${token.name}`} />
         </li>
       ))}
     </Part>
+  );
+}
+
+/** What a token has stored, beside its limits. */
+function Use({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
+  if (used === undefined) return null;
+  const fill = Math.max(maxKeys ? used.keys / maxKeys : 0, maxBytes ? used.bytes / maxBytes : 0);
+  const parts = [
+    maxKeys ? `${count(used.keys)} of ${plural(maxKeys, 'key')}` : plural(used.keys, 'key'),
+    `${bytes(used.bytes)}${maxBytes ? ` of ${bytes(maxBytes)}` : ''}`,
+    rate && `at most ${plural(rate, 'request')} a second`,
+    rateBytes && `at most ${bytes(rateBytes)} a second`,
+  ];
+  return (
+    <span>
+      {(maxKeys ?? maxBytes) && <meter value={fill} high={0.9} title="Share of its quota" />}{' '}
+      {parts.filter(Boolean).join(', ')}
+    </span>
   );
 }
 

@@ -40,6 +40,10 @@ export interface Token {
   readonly created: string;
   readonly ends?: string;
   readonly rate?: number;
+  readonly rateBytes?: number;
+  readonly maxKeys?: number;
+  readonly maxBytes?: number;
+  readonly used?: { readonly keys: number; readonly bytes: number };
 }
 
 export interface Coordination extends Shared {

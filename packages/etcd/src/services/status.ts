@@ -2,7 +2,7 @@
  * Errors as etcd's clients know them: the codes of gRPC, and the texts of etcd's rpctypes, which clients match to the
  * letter.
  */
-import { type ErrorCode, KvdError, NO_TOKEN, type TokenId } from '@kvd/protocol';
+import { type ErrorCode, isOverQuota, KvdError, NO_TOKEN, type TokenId } from '@kvd/protocol';
 import { ProtoError } from '../codec/proto-reader.js';
 
 /** The status codes of gRPC. */
@@ -116,6 +116,7 @@ const NAMES: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
 
 /** `token` is what the client has shown: etcd's clients log in when they are told that they have shown none. */
 export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, token: TokenId): StatusError {
+  if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);
   const refusal = code === 'KVD_UNAUTHENTICATED' || code === 'KVD_FORBIDDEN' ? message : null;
   if (code === 'KVD_UNAUTHENTICATED' && token === NO_TOKEN) return status('userEmpty', refusal);
   const name = NAMES[code];

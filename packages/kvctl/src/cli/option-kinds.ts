@@ -141,6 +141,26 @@ function folderOf(given: string): string {
 export const ttlOf = (given: string, name = '--ttl'): number =>
   secondsAsMs(name, given, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
 
+const SIZE_UNITS = ['', 'k', 'M', 'G', 'T'];
+
+/** Reads a number of bytes such as 500, 1.5GB or 64KiB. */
+export function sizeOf(given: string, name: string): number {
+  const [, count, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i)?)?b?$/i.exec(given) ?? [];
+  const power = SIZE_UNITS.findIndex((each) => each.toLowerCase() === unit.toLowerCase());
+  const bytes = Math.round(Number(count) * (binary ? 1024 : 1000) ** power);
+  if (bytes >= 1 && bytes <= NUMBER_MAX) return bytes;
+  throw usage(`${name}: '${given}' is no size; 500, 64KiB and 1.5GB are`);
+}
+
+/** A number of bytes for people, as sizeOf() reads it. */
+export function sizeText(bytes: number): string {
+  const power = Math.max(
+    0,
+    SIZE_UNITS.findLastIndex((_, i) => bytes >= 1000 ** i),
+  );
+  return `${Number((bytes / 1000 ** power).toPrecision(3))} ${SIZE_UNITS[power]}B`;
+}
+
 export const HOUR_MS = 3_600_000;
 export const HOURS_MAX = 1_000_000;
 const UNITS_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: HOUR_MS, d: 24 * HOUR_MS };

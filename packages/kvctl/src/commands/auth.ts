@@ -2,9 +2,21 @@
  * `kvctl auth` and `kvctl token`. A new token is made here, and only its id is sent: nobody but the reader of
  * stdout ever gets to know it.
  */
-import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf } from '@kvd/protocol';
+import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type Used } from '@kvd/protocol';
 import { ASKS } from '../cli/define/globals.js';
-import { flag, maybe, number, several, spanOf, text } from '../cli/option-kinds.js';
+import {
+  flag,
+  type Kind,
+  maybe,
+  NUMBER_MAX,
+  read,
+  several,
+  sizeOf,
+  sizeText,
+  spanOf,
+  text,
+  wholeNumber,
+} from '../cli/option-kinds.js';
 import { type Args, command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { usage } from '../errors.js';
@@ -13,6 +25,10 @@ import { askRights, changeRights, newToken, recoverAdmin } from '../rights/right
 
 /** A new leader may have to be found first. */
 const RECOVER_MS = 15_000;
+
+/** A limit of a token. `none` takes it away. */
+const limit = (describe: string, reader: (given: string, flag: string) => number): Kind<number | undefined> =>
+  read(`${describe}; or none`, (given, flag) => (given === 'none' ? 0 : reader(given, flag)));
 
 const name = text('the name of the token, which the history shows');
 const rights = {
@@ -24,7 +40,10 @@ const rights = {
   role: several('let it do what this role may, as made by etcdctl role; kvd-backup may take backups'),
   admin: flag('let it do everything'),
   ttl: maybe('end it after this time, as 90d'),
-  rate: number('let it ask this often a second', 1, TOKEN_RATE_MAX),
+  rate: limit('let it ask this often a second', (given, flag) => wholeNumber(flag, given, 1, TOKEN_RATE_MAX)),
+  'rate-bytes': limit('let it write this much a second, as 5MB', sizeOf),
+  'max-keys': limit('let it have this many keys', (given, flag) => wholeNumber(flag, given, 1, NUMBER_MAX)),
+  'max-bytes': limit('let its keys and their values take this much, as 1GB', sizeOf),
 };
 
 export const ACCESS: Rows = {
@@ -64,7 +83,10 @@ export const ACCESS: Rows = {
     uses: ASKS,
     run: async (context) => {
       const status = await askRights(context);
-      const who = typeof status['name'] === 'string' ? `, and this token is ${status['name']}` : '';
+      const who =
+        typeof status['name'] === 'string'
+          ? `, and this token is ${status['name']}${limitsText(status)}`
+          : '';
       await context.out.result(status, `rights are ${status['enabled'] === true ? 'on' : 'off'}${who}`);
     },
   }),
@@ -74,19 +96,23 @@ export const ACCESS: Rows = {
     uses: ASKS,
     has: rights,
     run: async (context, args) => {
-      const create = rightsIn(args);
+      const create = { ...rightsIn(args), ...limitsIn(args) };
       await tellToken(context, args.name, (id) => ({ create: { ...create, id } }));
     },
   }),
 
   'token update <name>': command({
-    about: 'give a token exactly these rights; its secret stays',
+    about: 'give a token exactly these rights, or other limits; its secret stays',
     uses: ASKS,
     has: rights,
-    // Its end and its rate stay, unless they are given.
+    // Its end and its limits stay, unless they are given. So do its rights, if only limits are.
     run: async (context, args) => {
-      await changeRights(context, { update: rightsIn(args) });
-      await context.out.result({ name: args.name, updated: true }, `${args.name} has these rights now`);
+      const limits = limitsIn(args);
+      const { rate, rateBytes, maxKeys, maxBytes } = args;
+      const keepsRights = !hasRights(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
+      await changeRights(context, { update: { ...(!keepsRights && rightsIn(args)), ...limits } });
+      const said = keepsRights ? 'these limits now, and the rights that it had' : 'these rights now';
+      await context.out.result({ name: args.name, updated: true }, `${args.name} has ${said}`);
     },
   }),
 
@@ -117,18 +143,9 @@ export const ACCESS: Rows = {
   }),
 };
 
-/** The token as /v1/auth takes it. */
-function rightsIn({
-  name,
-  read,
-  write,
-  writeOnly,
-  range,
-  role,
-  admin,
-  ttl,
-  rate,
-}: Args<typeof rights>): JsonFields {
+/** The rights of the token, as /v1/auth takes them. */
+function rightsIn(args: Args<typeof rights>): JsonFields {
+  const { write, writeOnly, range, role, admin } = args;
   const ranges: object[] = writeOnly.map((from) => ({
     access: 'write-only',
     from,
@@ -142,21 +159,25 @@ function rightsIn({
       );
     ranges.push({ access, from, to });
   }
-  if (!admin && read.length + write.length + ranges.length + role.length === 0)
-    throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
-  if (ttl !== undefined && spanOf(ttl) === 0)
-    throw usage(`--ttl: '${ttl}' is no time; 90d, 12h, 30m and 60s are`);
-  const ends = ttl && Date.now() + spanOf(ttl);
+  if (!hasRights(args)) throw usage('a token needs --read, --write, --role or --admin, or it may do nothing');
   return {
-    name,
     admin,
-    read,
+    read: args.read,
     write,
     ...(ranges.length > 0 && { ranges }),
     ...(role.length > 0 && { roles: role }),
-    ends,
-    rate,
   };
+}
+
+function hasRights(args: Args<typeof rights>): boolean {
+  return args.admin || [args.read, args.write, args.writeOnly, args.range, args.role].flat().length > 0;
+}
+
+/** The name of the token and its limits, as /v1/auth takes them. */
+function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof rights>): JsonFields {
+  if (ttl !== undefined && spanOf(ttl) === 0)
+    throw usage(`--ttl: '${ttl}' is no time; 90d, 12h, 30m and 60s are`);
+  return { name, ends: ttl && Date.now() + spanOf(ttl), rate, rateBytes, maxKeys, maxBytes };
 }
 
 /** Prints the token when the cluster has it, and not before. */
@@ -172,7 +193,8 @@ async function tellToken(context: Context, name: string, body: (id: string) => u
   await context.out.result({ name, token }, token);
 }
 
-function tokenText({ name, admin, grants, ranges, roles, password, ends, held }: JsonFields): string {
+function tokenText(token: JsonFields): string {
+  const { name, admin, grants, ranges, roles, password, ends, held } = token;
   const shown = (fields: JsonFields, field: string): string =>
     JSON.stringify(fields[field] ?? fields[`${field}Base64`]);
   const rangeText = (range: JsonFields): string =>
@@ -186,7 +208,20 @@ function tokenText({ name, admin, grants, ranges, roles, password, ends, held }:
   ];
   const having = Array.isArray(roles) ? `  roles ${roles.join(', ')}` : '';
   const end = typeof ends === 'string' ? `  until ${ends}` : '';
-  return `${String(name)}  ${may.join(', ')}${having}${password === true ? '  password' : ''}${end}${heldText(held)}`;
+  return `${String(name)}  ${may.join(', ')}${having}${password === true ? '  password' : ''}${end}${limitsText(token)}${heldText(held)}`;
+}
+
+/** What the token uses beside what it may. Empty: it has neither keys nor limits. */
+function limitsText(token: JsonFields): string {
+  const { rate, rateBytes, maxKeys, maxBytes } = token as Readonly<Record<string, number | undefined>>;
+  const { keys = 0, bytes = 0 } = (token['used'] ?? {}) as Partial<Used>;
+  const parts = [
+    (keys > 0 || maxKeys) && `keys ${keys}${maxKeys ? ` of ${maxKeys}` : ''}`,
+    (keys > 0 || maxBytes) && `size ${sizeText(bytes)}${maxBytes ? ` of ${sizeText(maxBytes)}` : ''}`,
+    rate && `at most ${rate} requests a second`,
+    rateBytes && `at most ${sizeText(rateBytes)} a second`,
+  ].filter(Boolean);
+  return parts.length === 0 ? '' : `  ${parts.join(', ')}`;
 }
 
 /** How much of the shared memory the token uses; empty: none, or older replicas do not report it. */

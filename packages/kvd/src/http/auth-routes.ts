@@ -5,7 +5,8 @@
  *     {"enable": {"name": "admin", "id": "…"}}     {"disable": true}
  *     {"create": {"name": N, "id": "…", "admin": false, "read": [P, …], "write": [P, …], "ends": MS, "rate": N}}
  *     {"update": {"name": N, "admin": false, "read": [P, …], "write": [P, …]}}, with "ends" and "rate" if they change
- *     both with "ranges": [{"access": "read|write|write-only", "from": K, "to": K}, …] and "roles": [R, …]
+ *     both with "ranges": [{"access": "read|write|write-only", "from": K, "to": K}, …] and "roles": [R, …],
+ *     and with "maxKeys", "maxBytes" and "rateBytes". An update with limits and without any rights leaves the rights.
  *     {"rotate": {"name": N, "id": "…"}}           {"revoke": N}
  *
  * `id` is the first 16 bytes of the token's SHA-256 as hex. The token itself stays with who made it.
@@ -17,6 +18,7 @@ import {
   JsonObject,
   type MoreRights,
   prefixEnd,
+  type QuotaUpdate,
   type RangeGrant,
   readArray,
   refuseAt,
@@ -32,6 +34,11 @@ import type { Call } from './call.js';
 import { type Mutation, readMutation } from './mutations.js';
 import { bad } from './query.js';
 import { type Answer, jsonAnswer } from './respond.js';
+
+const RIGHTS_FIELDS = ['admin', 'read', 'write', 'ranges', 'roles'];
+const QUOTA_FIELDS = ['maxKeys', 'maxBytes', 'rateBytes'];
+const TOKEN_FIELDS = [...RIGHTS_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].join(', ');
+const SAME_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };
 
 export async function getAuth(call: Call): Promise<Answer> {
   const query = call.query('tokens', 'consistency');
@@ -80,20 +87,22 @@ function readToken(fields: JsonObject): Mutation {
     token: readId(fields),
     rights: { ...rights, endsMs: endsMs ?? 0, rate: rate ?? 0 },
     ...more,
+    ...readQuota(fields),
   };
-  fields.end('name, id, admin, read, write, ranges, roles, ends, rate');
+  fields.end(`name, id, ${TOKEN_FIELDS}`);
   return mutation;
 }
 
 function readUpdate(fields: JsonObject): Mutation {
-  const mutation: Mutation = {
-    type: 'token-update',
-    name: readText(fields, 'name'),
-    rights: readRights(fields),
-    ...readMore(fields),
-  };
-  fields.end('name, admin, read, write, ranges, roles, ends, rate');
-  return mutation;
+  const hasRights = RIGHTS_FIELDS.some((field) => fields.has(field));
+  const name = readText(fields, 'name');
+  const rights = readRights(fields);
+  const rest = { ...readMore(fields), ...readQuota(fields) };
+  fields.end(`name, ${TOKEN_FIELDS}`);
+  const { endsMs, rate } = rights;
+  if (hasRights || (rate === null && rest.quota === undefined))
+    return { type: 'token-update', name, rights, ...rest };
+  return { type: 'token-limit', name, limits: { endsMs, rate }, quota: rest.quota ?? SAME_QUOTA };
 }
 
 function readRights(fields: JsonObject): RightsUpdate {
@@ -105,9 +114,21 @@ function readRights(fields: JsonObject): RightsUpdate {
   return {
     admin: fields.take('admin') === true,
     grants: [...prefixes('read'), ...prefixes('write')],
-    endsMs: fields.has('ends') ? fields.wholeNumber('ends') : null,
-    rate: fields.has('rate') ? fields.wholeNumber('rate') : null,
+    endsMs: numberIn(fields, 'ends'),
+    rate: numberIn(fields, 'rate'),
   };
+}
+
+/** Absent if none is given, since older members do not know it. */
+function readQuota(fields: JsonObject): { readonly quota?: QuotaUpdate } {
+  const [maxKeys = null, maxBytes = null, rateBytes = null] = QUOTA_FIELDS.map((name) =>
+    numberIn(fields, name),
+  );
+  return (maxKeys ?? maxBytes ?? rateBytes) === null ? {} : { quota: { maxKeys, maxBytes, rateBytes } };
+}
+
+function numberIn(fields: JsonObject, name: string): number | null {
+  return fields.has(name) ? fields.wholeNumber(name) : null;
 }
 
 /** Absent if there are none, since older members do not know them. */
@@ -149,7 +170,8 @@ function readId(fields: JsonObject): TokenId {
 function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boolean): object {
   const who = name === '' ? {} : { name };
   // Members of older releases do not tell what the token may do.
-  if (!list) return { enabled, ...who, ...(tokens[0] !== undefined && rightsJson(tokens[0], roles)) };
+  const [own] = tokens;
+  if (!list) return { enabled, ...who, ...(own && { ...rightsJson(own, roles), ...limitsJson(own) }) };
   return {
     enabled,
     ...who,
@@ -158,11 +180,17 @@ function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boo
       ...rightsJson(token, roles),
       created: new Date(token.createdMs).toISOString(),
       ...(token.rights.endsMs === 0 ? {} : { ends: new Date(token.rights.endsMs).toISOString() }),
-      ...(token.rights.rate === 0 ? {} : { rate: token.rights.rate }),
+      ...limitsJson(token),
       ...(token.hasPassword === true && { password: true }),
       ...(token.held !== undefined && { held: token.held }),
     })),
   };
+}
+
+/** The limits that the token has, and what it uses. */
+function limitsJson({ rights: { rate }, quota, used }: ReportedToken): object {
+  const limits = Object.entries({ rate, ...quota }).filter(([, limit]) => limit > 0);
+  return { ...Object.fromEntries(limits), ...(used && { used }) };
 }
 
 /**

@@ -56,12 +56,16 @@ import {
   JOBS_LEVEL,
   JOURNALS_LEVEL,
   MANY_RANGES_LEVEL,
+  QUOTAS_LEVEL,
   RANGES_LEVEL,
   ROLES_LEVEL,
   TOKENS_LEVEL,
 } from './levels.js';
+import { quotaUpdate } from '../rights/quotas.js';
 import {
+  limitsUpdate,
   moreRights,
+  type MoreRights,
   NO_MORE,
   NO_TOKEN,
   password,
@@ -158,43 +162,21 @@ const chosenLease: Codec<CommandOf<'lease-grant'>> = codec(
   6,
 );
 
-const wideCreate: Codec<CommandOf<'token-create'>> = codec(
-  (out, { origin: from, name, token: id, rights, more = NO_MORE, password: kept = null }) => {
-    writeOrigin(out, from);
-    tokenName.write(out, name);
-    token.write(out, id);
-    tokenRights.write(out, rights);
-    moreRights.write(out, more);
-    optional(password).write(out, kept);
-  },
-  (reader) => ({
-    type: 'token-create',
-    origin: readOrigin(reader),
-    name: tokenName.read(reader),
-    token: token.read(reader),
-    rights: tokenRights.read(reader),
-    more: moreRights.read(reader),
-    password: optional(password).read(reader),
-  }),
-  8,
-);
-
-const wideUpdate: Codec<CommandOf<'token-update'>> = codec(
-  (out, { origin: from, name, rights, more = NO_MORE }) => {
-    writeOrigin(out, from);
-    tokenName.write(out, name);
-    rightsUpdate.write(out, rights);
-    moreRights.write(out, more);
-  },
-  (reader) => ({
-    type: 'token-update',
-    origin: readOrigin(reader),
-    name: tokenName.read(reader),
-    rights: rightsUpdate.read(reader),
-    more: moreRights.read(reader),
-  }),
-  6,
-);
+/** Absent rights are written as none. */
+const more: Codec<MoreRights> = {
+  ...moreRights,
+  write: (out, rights = NO_MORE) => moreRights.write(out, rights),
+};
+const somePassword = optional(password);
+const wideCreate: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
+  origin,
+  name: tokenName,
+  token,
+  rights: tokenRights,
+  more,
+  password: { ...somePassword, write: (out, kept = null) => somePassword.write(out, kept) },
+};
+const wideUpdate = { origin, name: tokenName, rights: rightsUpdate, more };
 
 /** Asks about a mutation, which must have a session. */
 const outcome: Codec<CommandOf<'outcome'>> = codec(
@@ -303,13 +285,22 @@ const TYPES: readonly (CommandType | undefined)[] = [
     JOBS_LEVEL,
   ),
   type('compact-programs', 'safe', { revision: uint('revision') }, HISTORY_LEVEL),
+  type('token-create', 'session', { ...wideCreate, quota: quotaUpdate }, QUOTAS_LEVEL),
+  type('token-update', 'session', { ...wideUpdate, quota: quotaUpdate }, QUOTAS_LEVEL),
+  type(
+    'token-limit',
+    'session',
+    { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdate },
+    QUOTAS_LEVEL,
+  ),
 ];
 /** The number of the newest form of a command, which can say the most. */
 const newest = (name: Command['type']): number => TYPES.findLastIndex((each) => each?.name === name);
 const OPEN_SESSION_BY = newest('open-session');
 const LEASE_GRANT_AS_CHOSEN = newest('lease-grant');
-const TOKEN_CREATE_WIDE = newest('token-create');
-const TOKEN_UPDATE_WIDE = newest('token-update');
+/** The number of the form that came with a level. */
+const ofLevel = (name: Command['type'], level: number): number =>
+  TYPES.findIndex((each) => each?.name === name && each.level === level);
 const ASKED = newest('asked');
 /** The numbers of transactions: one for each level that has added something to them. */
 const TXN_NUMBERS = [...TYPES.keys()].filter((number) => TYPES[number]?.name === 'txn');
@@ -400,8 +391,11 @@ function numberOf(command: Command): number {
   if (command.type === 'txn') return numberOfTxn(command);
   if (command.type === 'lease-grant' && (command.id ?? command.leftMs) !== undefined)
     return LEASE_GRANT_AS_CHOSEN;
-  if (command.type === 'token-create' && (command.more ?? command.password)) return TOKEN_CREATE_WIDE;
-  if (command.type === 'token-update' && command.more) return TOKEN_UPDATE_WIDE;
+  if (command.type === 'token-create' || command.type === 'token-update') {
+    if (command.quota) return newest(command.type);
+    if (command.more ?? (command.type === 'token-create' && command.password))
+      return ofLevel(command.type, ROLES_LEVEL);
+  }
   const number = NUMBERS.get(command.type);
   if (number === undefined) throw new KvdError('KVD_BAD_REQUEST', `no command is a '${command.type}'`);
   return number;

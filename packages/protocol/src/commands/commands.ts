@@ -4,6 +4,7 @@
  */
 import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
+import type { QuotaUpdate } from '../rights/quotas.js';
 import type {
   MoreRights,
   Password,
@@ -164,6 +165,7 @@ export type Command =
       readonly rights: TokenRights;
       readonly more?: MoreRights;
       readonly password?: Password | null;
+      readonly quota?: QuotaUpdate;
     }
   /** Gives the token another secret. The old one is worth nothing from then on. */
   | {
@@ -180,6 +182,16 @@ export type Command =
       readonly rights: RightsUpdate;
       /** Absent: none. */
       readonly more?: MoreRights;
+      /** Absent: it stays. */
+      readonly quota?: QuotaUpdate;
+    }
+  /** Changes the limits of a token, and leaves its rights. What is null stays. */
+  | {
+      readonly type: 'token-limit';
+      readonly origin: Origin;
+      readonly name: string;
+      readonly limits: Pick<RightsUpdate, 'endsMs' | 'rate'>;
+      readonly quota: QuotaUpdate;
     }
   /** Gives the token another password. Logins by the old one end. */
   | {
@@ -260,6 +272,7 @@ export type RightsCommand = Extract<
       | 'token-create'
       | 'token-rotate'
       | 'token-update'
+      | 'token-limit'
       | 'token-password'
       | 'token-role'
       | 'token-revoke'

@@ -58,5 +58,8 @@ export const TIMES_LEVEL = 6;
  */
 export const ETCD_LEVEL = 6;
 
+/** From this level on, the state counts the keys of each token, and tokens can have a quota. */
+export const QUOTAS_LEVEL = 6;
+
 /** The highest level that this version understands. */
 export const LEVEL = 6;

@@ -42,6 +42,7 @@ import {
   Union,
   word,
 } from '../msgpack/codec.js';
+import { quotaCodec, usedCodec } from '../rights/quotas.js';
 import {
   type AuthReport,
   type Held,
@@ -71,7 +72,7 @@ export interface Lease extends Decoded<typeof leaseFields> {
   readonly leaseId?: bigint;
 }
 
-const lease = widened<Lease>('lease', 'leaseId', leaseFields, { leaseId: leaseIdCodec });
+const lease = widened<Lease>('lease', leaseFields, ['leaseId', { leaseId: leaseIdCodec }]);
 
 const membersReport: Codec<MembersReport> = codec(
   (out, report) => out.str(JSON.stringify(report), MEMBERS_JSON_BYTES_MAX),
@@ -101,11 +102,12 @@ const entry: Codec<{ readonly type: 'entry'; readonly entry: Entry | null; reado
 /** A token as it is on the wire. */
 type WideToken = Omit<ReportedToken, 'held'> & { readonly held?: Held | null };
 
-const wideToken = widened<WideToken>('token', 'more', tokenFields, {
-  held: optional(heldCodec),
-  more: moreRights,
-  hasPassword: bool('has a password'),
-});
+const wideToken = widened<WideToken>(
+  'token',
+  tokenFields,
+  ['more', { held: optional(heldCodec), more: moreRights, hasPassword: bool('has a password') }],
+  ['quota', { quota: quotaCodec, used: usedCodec }],
+);
 const reportedToken: Codec<ReportedToken> = codec(
   (out, token) =>
     wideToken.write(out, { ...token, held: token.held ?? null, hasPassword: token.hasPassword ?? false }),
@@ -116,14 +118,13 @@ const reportedToken: Codec<ReportedToken> = codec(
 );
 const authReport = widened<AuthReport>(
   'auth report',
-  'roles',
   {
     enabled: bool('enabled'),
     name: str('name', TOKEN_NAME_BYTES_MAX),
     admin: bool('admin'),
     tokens: list('tokens', TOKENS_MAX, reportedToken),
   },
-  { roles: list('roles', ROLES_MAX, roleCodec) },
+  ['roles', { roles: list('roles', ROLES_MAX, roleCodec) }],
 );
 
 const journalEntry = record('entry of a journal', {
@@ -283,28 +284,32 @@ function bytesIn(value: unknown): number {
 }
 
 /**
- * A record with `later` fields that clients of earlier releases do not know. They are written only between replicas, and
- * only if the value has the field `sign`.
+ * A record with `later` fields that clients of earlier releases do not know. They are written only between replicas: each
+ * group of them if the value has its field `sign`, together with the groups before it.
  */
 function widened<T extends object>(
   what: string,
-  sign: keyof T,
   first: Partial<Fields<T>>,
-  later: Partial<Fields<Required<T>>>,
+  ...later: readonly (readonly [sign: keyof T, fields: Partial<Fields<Required<T>>>])[]
 ): Codec<T> {
-  const [narrow, wide] = [fields(first as Fields<T>), fields({ ...first, ...later } as Fields<T>)];
+  const tables = [first, ...later.map(([, table]) => table)];
+  const forms: readonly Codec<T>[] = tables.map((_, i) =>
+    fields<T>(Object.assign({}, ...tables.slice(0, i + 1))),
+  );
+  const [narrow, widest] = [forms[0], forms.at(-1)] as [Codec<T>, Codec<T>];
   return codec(
     (out, value) => {
-      const form = value[sign] === undefined || out.isForClients ? narrow : wide;
+      const groups = out.isForClients ? 0 : later.findLastIndex(([sign]) => value[sign] !== undefined) + 1;
+      const form = forms[groups] as Codec<T>;
       out.array(form.width);
       form.write(out, value);
     },
     (reader) => {
-      const length = reader.readArrayHeader(wide.width, what);
-      if (length === narrow.width) return narrow.read(reader);
-      if (length < wide.width)
-        reader.refuse(`${what}: an array of ${narrow.width} expected, not of ${length}`);
-      return wide.read(reader);
+      const length = reader.readArrayHeader(widest.width, what);
+      const form = forms.find(({ width }) => width === length);
+      return form
+        ? form.read(reader)
+        : reader.refuse(`${what}: an array of ${narrow.width} expected, not of ${length}`);
     },
   );
 }

@@ -48,6 +48,7 @@ const RULES: Rules = {
   'token-create': () => ADMIN,
   'token-rotate': () => ADMIN,
   'token-update': () => ADMIN,
+  'token-limit': () => ADMIN,
   'token-password': () => ADMIN,
   'token-role': () => ADMIN,
   'token-revoke': () => ADMIN,

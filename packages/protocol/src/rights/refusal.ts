@@ -7,6 +7,7 @@ import type { LeaseId, SessionId } from '../commands/parts.js';
 import type { ErrorCode } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
 import type { Need } from './need.js';
+import { NO_QUOTA, type Quota } from './quotas.js';
 import {
   type Access,
   BACKUP_ROLE,
@@ -26,6 +27,7 @@ export interface Asker {
   readonly backups: boolean;
   readonly readable: KeyRanges;
   readonly writable: KeyRanges;
+  readonly quota: Quota;
 }
 
 /** The owners of what the state holds. */
@@ -59,6 +61,7 @@ export function askerOf({
   rights,
   ranges = [],
   roles = [],
+  quota = NO_QUOTA,
 }: {
   readonly name: string;
   /** The number of the token; absent: 0. */
@@ -68,6 +71,7 @@ export function askerOf({
   readonly ranges?: readonly RangeGrant[];
   /** The names of its roles. */
   readonly roles?: readonly string[];
+  readonly quota?: Quota;
 }): Asker {
   const { admin, grants } = rights;
   const all = [
@@ -82,7 +86,8 @@ export function askerOf({
     admin,
     backups: admin || roles.includes(BACKUP_ROLE),
     readable: of(['read', 'write']),
-    writable: of(['write', 'write-only']),
+    writable: admin ? ALL_KEYS : of(['write', 'write-only']),
+    quota,
   };
 }
 
@@ -199,15 +204,29 @@ export class KeyRanges {
   }
 
   has(key: Uint8Array): boolean {
-    return this.ranges.some(
-      ({ from, to }) => Buffer.compare(from, key) <= 0 && (to.length === 0 || Buffer.compare(key, to) < 0),
-    );
+    return this.rangeWith(key) !== undefined;
+  }
+
+  /** The range that has the key. It is the same object each time. */
+  rangeWith(key: Uint8Array): KeyRange | undefined {
+    return this.ranges.find(({ from, to }) => Buffer.compare(from, key) <= 0 && isBefore(key, to));
+  }
+
+  /** Is any key of the other range among these? */
+  meets(other: KeyRange): boolean {
+    return this.ranges.some(({ from, to }) => isBefore(from, other.to) && isBefore(other.from, to));
   }
 
   /** Are all keys k with from <= k < to among these? An empty `to` means no upper bound. */
   covers(from: Uint8Array, to: Uint8Array): boolean {
     return this.ranges.some((range) => Buffer.compare(range.from, from) <= 0 && !endsBefore(range.to, to));
   }
+}
+
+const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);
+
+function isBefore(key: Uint8Array, end: Uint8Array): boolean {
+  return end.length === 0 || Buffer.compare(key, end) < 0;
 }
 
 /** Is there a key between the exclusive end `to` and `from`? */

@@ -26,6 +26,7 @@ import {
   word,
 } from '../msgpack/codec.js';
 import { identifier } from '../msgpack/identifier-codec.js';
+import type { Quota, Used } from './quotas.js';
 
 /** The first 16 bytes of a token's SHA-256, as 32 hex digits. */
 export type TokenId = string & { readonly _flavour?: 'TokenId' };
@@ -90,6 +91,9 @@ export interface ReportedToken extends Token {
   readonly more?: MoreRights;
   /** Has the token a password? */
   readonly hasPassword?: boolean;
+  /** Both are absent below QUOTAS_LEVEL. */
+  readonly quota?: Quota;
+  readonly used?: Used;
 }
 
 /** The id of a token, which is all that the cluster keeps of it. */
@@ -245,8 +249,11 @@ const rate = uint('rate', TOKEN_RATE_MAX);
 export const tokenRights = record('rights', { ...granted, endsMs, rate });
 export type TokenRights = Decoded<typeof tokenRights>;
 
+const limits = { endsMs: optional(endsMs), rate: optional(rate) };
+export const limitsUpdate = record('limits', limits);
+
 /** New rights for a token. What is null stays as it is. */
-export const rightsUpdate = record('rights', { ...granted, endsMs: optional(endsMs), rate: optional(rate) });
+export const rightsUpdate = record('rights', { ...granted, ...limits });
 export type RightsUpdate = Decoded<typeof rightsUpdate>;
 
 /** A token as the state keeps it. */

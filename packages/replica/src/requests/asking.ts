@@ -3,6 +3,7 @@
  * asks"), and limits how much each token may ask.
  */
 import {
+  decodeCommand,
   encodeCommand,
   hasRoomFor,
   NO_TOKEN,
@@ -12,7 +13,9 @@ import {
   splitAsked,
   type TokenId,
   TOKENS_LEVEL,
+  type TxnOperation,
 } from '@kvd/protocol';
+import type { Rights } from '../ports.js';
 import type { Outstanding } from './pending.js';
 
 interface BadRequest {
@@ -54,10 +57,27 @@ export function withToken(command: Uint8Array, token: TokenId, level: number): U
   return encodeCommand({ type: 'asked', token: sentIdOf(token, level), command });
 }
 
+const STORES_NOTHING: ReadonlySet<TxnOperation['type']> = new Set(['get', 'delete', 'delete-range']);
+
+/** Can the command put anything? */
+function storesData(bytes: Uint8Array): boolean {
+  try {
+    const command = decodeCommand(bytes);
+    if ('command' in command) return storesData(command.command);
+    if (command.type !== 'txn') return command.type === 'put';
+    return [...command.success, ...command.failure].some(({ type }) => !STORES_NOTHING.has(type));
+  } catch {
+    return false;
+  }
+}
+
 /** Counts the unanswered requests of one token, and counts them among all. */
 class Share implements Outstanding {
   /** Requests that may come now. A token that was quiet may ask for a second's worth at once. */
   left: number;
+  /** The same for bytes. Below 0 after a command that was larger than what was left. */
+  leftBytes = 0;
+  rateBytes = 0;
   private own = 0;
 
   constructor(
@@ -75,6 +95,22 @@ class Share implements Outstanding {
     this.all.count += count - this.own;
     this.own = count;
   }
+
+  /** Counts a command. Returns why it has to wait; null: it need not. One that stores nothing never waits. */
+  takeBytes(command: Uint8Array, rateBytes: number): string | null {
+    if (rateBytes !== this.rateBytes) this.leftBytes = this.rateBytes = rateBytes;
+    if (rateBytes === 0 || !storesData(command)) return null;
+    if (this.leftBytes <= 0) return `this token may write ${rateBytes} bytes a second (--rate-bytes)`;
+    this.leftBytes -= command.length;
+    return null;
+  }
+
+  /** Passes time. Returns true if the token is as one that has never asked. */
+  refill(seconds: number): boolean {
+    this.left = Math.min(this.rate, this.left + this.rate * seconds);
+    this.leftBytes = Math.min(this.rateBytes, this.leftBytes + this.rateBytes * seconds);
+    return this.left === this.rate && this.leftBytes === this.rateBytes && this.own === 0;
+  }
 }
 
 /**
@@ -88,24 +124,25 @@ export class TokenLimits {
 
   constructor(
     private readonly all: Outstanding,
-    private readonly rateOf: (token: TokenId) => number,
+    private readonly rights: () => Pick<Rights, 'rateOf' | 'rateBytesOf'>,
     private readonly tickMs: number,
   ) {}
 
   /** Returns where to count a request of the token, or why it has to wait. `max`: of all unanswered requests. */
-  take(token: TokenId, max: number): Outstanding | string {
-    const rate = token === NO_TOKEN ? 0 : this.rateOf(token);
+  take(token: TokenId, request: Request, max: number): Outstanding | string {
+    const rate = token === NO_TOKEN ? 0 : this.rights().rateOf(token);
     const share = this.shareOf(token, rate);
     if (!hasRoomFor(share.count, this.all.count, max))
       return `${this.all.count} requests wait already; try again`;
-    if (rate === 0) return share;
-    if (share.count >= rate) return `this token may have ${rate} requests under way`;
-    return this.takeTurn(token) ?? share;
+    if (rate > 0 && share.count >= rate) return `this token may have ${rate} requests under way`;
+    const wait = rate === 0 ? null : this.takeTurn(token);
+    if (wait !== null || token === NO_TOKEN || request.type !== 'mutate') return wait ?? share;
+    return share.takeBytes(request.command, this.rights().rateBytesOf(token)) ?? share;
   }
 
   /** Counts a question. Returns why the token has to wait; null: it need not. */
   takeTurn(token: TokenId): string | null {
-    const rate = token === NO_TOKEN ? 0 : this.rateOf(token);
+    const rate = token === NO_TOKEN ? 0 : this.rights().rateOf(token);
     if (rate === 0) return null;
     const share = this.shareOf(token, rate);
     if (share.left < 1) return `this token may ask ${rate} times a second`;
@@ -124,9 +161,7 @@ export class TokenLimits {
   }
 
   tick(): void {
-    for (const [token, share] of this.shares) {
-      share.left = Math.min(share.rate, share.left + (share.rate * this.tickMs) / 1_000);
-      if (share.left === share.rate && share.count === 0) this.shares.delete(token);
-    }
+    for (const [token, share] of this.shares)
+      if (share.refill(this.tickMs / 1_000)) this.shares.delete(token);
   }
 }

@@ -83,7 +83,7 @@ export class RequestServer {
     this.node = replica.node;
     this.state = replica.ports.state;
     this.tickMs = tickMs;
-    this.limits = new TokenLimits(this.outstanding, (token) => this.state.rights.rateOf(token), tickMs);
+    this.limits = new TokenLimits(this.outstanding, () => this.state.rights, tickMs);
     this.shares = new FairShares(tickMs);
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
     this.batcher = new Batcher(limits, replica.clock, this.shares);
@@ -107,7 +107,7 @@ export class RequestServer {
 
   /** Returns the request unless it was refused at once. */
   request(sink: ReplySink, requestId: number, request: Request, forwarded: boolean): Pending | null {
-    const outstanding = this.limits.take(sink.token ?? NO_TOKEN, OUTSTANDING_MAX);
+    const outstanding = this.limits.take(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
     if (typeof outstanding === 'string') {
       sink.reply(requestId, errorResponse('KVD_OVERLOADED', outstanding));
       return null;

@@ -125,6 +125,13 @@ export class PlainRights {
         if (endsMs !== null) this.setEnd(token, createdMs);
         return null;
       }
+      // No seed sets a quota: quotas.test.ts in packages/store has a model of them.
+      case 'token-limit': {
+        const token = this.tokens.get(command.name);
+        if (token === undefined) return 'KVD_NOT_FOUND';
+        const rights = { ...token.rights, ...command.limits };
+        return this.run({ ...command, type: 'token-update', rights, more: token.more }, call);
+      }
       case 'token-revoke':
         return this.revoke(command.name);
       case 'auth-enable': {

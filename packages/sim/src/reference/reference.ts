@@ -291,6 +291,7 @@ export class Reference {
       case 'token-create':
       case 'token-rotate':
       case 'token-update':
+      case 'token-limit':
       case 'token-revoke':
       case 'token-password':
       case 'token-role':

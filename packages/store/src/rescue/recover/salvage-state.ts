@@ -10,6 +10,7 @@
  *   it goes.
  * - A **lease** gets its full time again. If its record is lost, it has ended, and its keys are removed as
  *   usual.
+ * - The keys of **tokens** are counted anew.
  * - An **idempotency key** is kept with its result.
  * - A **journal** goes on far above all numbers that are known (journals.ts), since its last one may be lost.
  * - All **sessions** have ended. If one of their results was missing, a retry would be applied twice, and
@@ -115,6 +116,7 @@ class Salvage {
   readonly lost = new Set<string>();
   private changes: ReadonlyMap<string, Change> = new Map();
   private readonly leases = new LeaseTable();
+  private readonly rights = new RightsTable();
   private readonly journals = new JournalTable();
   /** The highest number of a journal's or queue's entry that is left. */
   private highestNumber = 0;
@@ -143,7 +145,7 @@ class Salvage {
     const isOnlyInKeys = before === null && this.highestNumber > 0;
     if (level >= JOURNALS_LEVEL || this.journals.size > 0 || isOnlyInKeys)
       this.journals.distrust(this.highestNumber);
-    for (const table of [leases, this.journals])
+    for (const table of [leases, this.journals, this.rights])
       for (const { key, value } of table.takeChanges(0)) if (value !== null) await state.add(key, value);
     const { revision } = this;
     return {
@@ -157,13 +159,12 @@ class Salvage {
 
   /** Without them, everybody could read what was guarded. */
   private async keepRights(state: NewState): Promise<void> {
-    const rights = new RightsTable();
+    const { rights } = this;
     for await (const pair of this.all(KIND_RIGHTS)) {
       rights.load(...logical(pair));
-      await state.add(...logical(pair));
+      if (!RightsTable.isOfAccount(logical(pair)[0])) await state.add(...logical(pair));
     }
     rights.turnOnIfUsed();
-    for (const { key, value } of rights.takeChanges(0)) if (value !== null) await state.add(key, value);
   }
 
   /** Returns when the newest of them was kept. */
@@ -193,6 +194,7 @@ class Salvage {
 
   private async keepKeys(state: NewState): Promise<void> {
     const { changes, leases, lost } = this;
+    const count = this.rights.accounts.countAnew();
     for await (const pair of this.all(KIND_KEY)) {
       const key = keyText(userKey(pair[0]));
       const [name, record] = logical(pair);
@@ -208,8 +210,10 @@ class Salvage {
       const { number } = numberIn(key) ?? { number: 0 };
       if (number <= NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
       lost.delete(key);
+      count(key, record);
       await state.add(name, record);
     }
+    this.rights.accounts.settle();
   }
 
   private all(kind: number): AsyncGenerator<Pair> {

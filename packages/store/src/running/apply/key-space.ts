@@ -28,6 +28,7 @@ import type { KvStateOptions } from '../state/kv-state-options.js';
 import { generationPrefix, kvKey, type StateHead, stateKey, userKey } from '../state/state-records.js';
 import { completed } from '../state/values-apart.js';
 import { type Layer, WriteBack } from '../state/write-back.js';
+import type { Accounts } from './accounts.js';
 import type { LoadedRange } from './delete-ranges.js';
 import type { LeaseState, LeaseTable } from './leases.js';
 import { Victims } from './victims.js';
@@ -71,6 +72,7 @@ export class KeySpace {
     private readonly store: OrderedStore,
     head: StateHead,
     readonly leases: LeaseTable,
+    private readonly accounts: Accounts,
     private readonly options: KvStateOptions,
   ) {
     this.generation = head.generation;
@@ -135,10 +137,16 @@ export class KeySpace {
   }
 
   /** The record that a put makes in the next revision. `before` is the present one. */
-  recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId = 0): KvRecord {
+  recordOfPut(
+    key: Uint8Array,
+    value: Uint8Array,
+    before: KvRecord | null,
+    account: number,
+    lease: LeaseId = 0,
+  ): KvRecord {
     const { apartBytes } = this.options;
     const name = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
-    return putRecord(key, value, before, { revision: this.revision + 1, lease: name, apartBytes });
+    return putRecord(key, value, before, { revision: this.revision + 1, lease: name, apartBytes, account });
   }
 
   /** Makes one revision of the changes, at most one for each key. Their records are for revision + 1. */
@@ -194,9 +202,12 @@ export class KeySpace {
     this.hash.subtract(victims.hash);
     this.history.active.addDeletion(victims, this.revision);
     this.writeBack.active.delete(victims);
-    if (victims.leased === 0) return;
-    for (const [i, key] of victims.keys.entries())
-      this.moveLease(key, leaseOf(victims.recordAt(i) as KvRecord), 0);
+    if (victims.leased === 0 && this.accounts.isEmpty) return;
+    for (const [i, key] of victims.keys.entries()) {
+      const record = victims.recordAt(i) as KvRecord;
+      this.moveLease(key, leaseOf(record), 0);
+      this.accounts.count(key, record, -1);
+    }
   }
 
   /** The changes that end a lease. `loaded`: what the disk has of its keys, if it was read before. */
@@ -239,6 +250,10 @@ export class KeySpace {
     }
     if (after === null) this.keys -= 1;
     else this.hash.addHalves(hashA(after), hashB(after));
+    if (!this.accounts.isEmpty) {
+      this.accounts.count(key, before, -1);
+      this.accounts.count(key, after, 1);
+    }
     this.writeBack.set(key, after);
     this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
     return {

@@ -25,6 +25,7 @@ import {
   NO_TOKEN,
   type Origin,
   OWN_TOKEN,
+  QUOTAS_LEVEL,
   type Revision,
   type RevisionNote,
   type RightsCommand,
@@ -105,6 +106,8 @@ interface Call {
   /** The name of the token that asks; empty: it came without one. */
   readonly asker: string;
   readonly isAdmin: boolean;
+  /** The token for which the keys count that are written; null: none. */
+  readonly writer: Asker | null;
   /** The owner of the token that asks, to judge whether it may take more. */
   readonly taker: Taker;
   readonly principal: string;
@@ -156,7 +159,7 @@ export class StateModel {
     this.rights = rights;
     this.journals = journals;
     this.judge = new RightsJudge(rights, sessions, leases);
-    this.space = new KeySpace(store, head, leases, options);
+    this.space = new KeySpace(store, head, leases, rights.accounts, options);
     this.queues = queues;
     this.dealer = new Dealer(this.space, journals, queues);
     this.spans = new VersionSpans(options.spanRevisions, options.versions);
@@ -285,11 +288,13 @@ export class StateModel {
         idempotencyKey: NO_KEY,
         asker: asker?.name ?? '',
         isAdmin: asker?.admin ?? false,
+        writer: level >= QUOTAS_LEVEL && token !== OWN_TOKEN ? asker : null,
         taker: { owner: asker?.owner ?? '', isReplica: token === OWN_TOKEN, level },
         principal: asker?.name ?? '',
         reason: '',
       });
     });
+    this.rights.accounts.settle();
     for (const meter of Object.values(this.space.meters)) meter.mark(this.clusterMs);
     this.appliedThrough = slot;
     this.configurations = trimConfigurations(this.configurations, slot);
@@ -313,21 +318,22 @@ export class StateModel {
   /** Rights as they are told. Members of lower levels know only a part. */
   report(token: TokenId, wallMs: number, list: boolean): AuthReport {
     const { roles = [], ...report } = this.rights.report(token, wallMs, list);
-    if (this.levelAt(this.appliedThrough + 1) < ROLES_LEVEL) {
-      const tokens = report.tokens.map(({ name, id, rights, createdMs }) => ({
+    const level = this.levelAt(this.appliedThrough + 1);
+    const tokens = report.tokens.map((each) => {
+      const { name, id, rights, createdMs, quota, used, ...rest } = each;
+      if (level < ROLES_LEVEL) return { name, id, rights, createdMs };
+      const held = list && { held: this.heldBy(name) };
+      return {
         name,
         id,
         rights,
         createdMs,
-      }));
-      return { ...report, tokens };
-    }
-    if (!list) return { ...report, roles };
-    return {
-      ...report,
-      roles,
-      tokens: report.tokens.map((each) => ({ ...each, held: this.heldBy(each.name) })),
-    };
+        ...rest,
+        ...held,
+        ...(level >= QUOTAS_LEVEL && quota && used && { quota, used }),
+      };
+    });
+    return level < ROLES_LEVEL ? { ...report, tokens } : { ...report, roles, tokens };
   }
 
   private heldBy(name: string): Held {
@@ -393,7 +399,7 @@ export class StateModel {
   refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
     const command = plainOf(decoded);
     if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
-    const call = { ranges, inSlot: { deleted: 0 }, taker: NOBODY, position: 0, wallMs: 0 };
+    const call = { ranges, inSlot: { deleted: 0 }, taker: NOBODY, writer: null, position: 0, wallMs: 0 };
     return tooLarge(
       command.type === 'txn'
         ? runTxn(this.space, command, this.txnCall(call))
@@ -556,6 +562,7 @@ export class StateModel {
       case 'token-create':
       case 'token-rotate':
       case 'token-update':
+      case 'token-limit':
       case 'token-password':
       case 'token-role':
       case 'role-create':
@@ -594,10 +601,22 @@ export class StateModel {
 
   private put(key: Uint8Array, value: Uint8Array, call: Call, note: RevisionNote): CommandResult {
     const text = keyText(key);
-    this.noteNumber(text, call);
     const before = this.space.lend(text);
-    const after = this.space.recordOfPut(key, value, before);
-    return { type: 'put', revision: this.commit([{ key: text, before, after }], note) };
+    const after = this.space.recordOfPut(
+      key,
+      value,
+      before,
+      this.rights.accounts.numberFor(call.writer, key),
+    );
+    const changes = [{ key: text, before, after }];
+    const refusal = this.overQuota(changes, call);
+    if (refusal !== null) return refusal;
+    this.noteNumber(text, call);
+    return { type: 'put', revision: this.commit(changes, note) };
+  }
+
+  private overQuota(changes: readonly (Change | Victims)[], { writer }: Call): CommandResult | null {
+    return writer !== null && this.rights.enabled ? this.rights.accounts.refusalOf(writer, changes) : null;
   }
 
   /** The key may be that of a journal entry or a job whose number its writer has chosen. */
@@ -666,9 +685,10 @@ export class StateModel {
       ranges,
       inSlot,
       taker,
+      writer,
       position,
       wallMs,
-    }: Pick<Call, 'ranges' | 'inSlot' | 'taker' | 'position' | 'wallMs'>,
+    }: Pick<Call, 'ranges' | 'inSlot' | 'taker' | 'writer' | 'position' | 'wallMs'>,
     bytesMax = TXN_RESULT_BYTES_MAX,
   ): TxnCall {
     const numbers = new NewNumbers(this.journals, taker);
@@ -676,6 +696,7 @@ export class StateModel {
       liveIn: this.live(ranges, inSlot),
       numbers,
       queues: this.queues,
+      accountFor: (key) => this.rights.accounts.numberFor(writer, key),
       level: this.slotLevel,
       bytesMax,
       position,
@@ -693,6 +714,8 @@ export class StateModel {
     if (isKept && !this.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
+    const refusal = this.overQuota(changes, call);
+    if (refusal !== null) return refusal;
     txnCall.numbers.commit(this.clusterMs);
     for (const change of changes)
       if (!(change instanceof Victims) && change.after !== null) this.noteNumber(change.key, call);

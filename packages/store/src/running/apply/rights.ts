@@ -22,11 +22,15 @@ import {
   moreRights,
   type MoreRights,
   NO_MORE,
+  NO_QUOTA,
   NO_TOKEN,
   optional,
   OWN_TOKEN,
   password,
   type Password,
+  type Quota,
+  quotaCodec,
+  type QuotaUpdate,
   type RangeGrant,
   record,
   type RightsChange,
@@ -42,11 +46,13 @@ import {
   type TokenRights,
   TOKENS_MAX,
   uint,
+  updatedQuota,
 } from '@kvd/protocol';
 import { recordHash } from '../../bytes/content-hash.js';
 import { grownRecord } from '../../bytes/grown-record.js';
 import { decodeRecord, unseal } from '../../bytes/sealed.js';
 import { KIND_RIGHTS } from '../state/state-records.js';
+import { Accounts } from './accounts.js';
 import { DONE, errorResult } from './batches.js';
 import { ROLE, RoleTable } from './roles.js';
 import { logicalKey, sortMap, Table } from './table.js';
@@ -61,6 +67,7 @@ interface StoredToken extends Token {
   readonly certificatesFromMs: number;
   readonly more: MoreRights;
   readonly password: Password | null;
+  readonly quota: Quota;
 }
 
 type CommandOf<Type> = Extract<RightsCommand, { readonly type: Type }>;
@@ -109,6 +116,7 @@ const REVOKED_PREFIX = '\x01';
 const ROLE_PREFIX = '\x02';
 const LOGIN_KEYS = '\x03';
 const CHANGES_KEY = '\x04';
+const ACCOUNT_PREFIX = '\x05';
 const CHANGES = uint('changes of rights');
 /** The keys for logins, one after the other; the latest comes last. */
 const KEYS = record<{ keys: Uint8Array }>('login keys', {
@@ -123,7 +131,7 @@ interface Revocation {
 
 const REVOCATION = record<Revocation>('revoked name', { position: uint('position'), wallMs: uint('time') });
 
-const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token>>(
+const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token | 'quota'>, Pick<StoredToken, 'quota'>>(
   'token',
   tokenFields,
   {
@@ -136,6 +144,11 @@ const TOKEN = grownRecord<Token, Omit<StoredToken, keyof Token>>(
   () => FROM_BEFORE,
   ({ identity, endsAtMs, certificatesFromMs, more, password: kept }) =>
     identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 && kept === null,
+  {
+    added: { quota: quotaCodec },
+    older: () => ({ quota: NO_QUOTA }),
+    isOlder: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
+  },
 );
 const FROM_BEFORE = {
   identity: 0,
@@ -143,6 +156,7 @@ const FROM_BEFORE = {
   certificatesFromMs: 0,
   more: NO_MORE,
   password: null,
+  quota: NO_QUOTA,
 } as const;
 const NO_KEYS = new Uint8Array(0);
 const ON = encodeAs(SETTINGS, { enabled: true });
@@ -158,6 +172,7 @@ export class RightsTable extends Table {
   private on = false;
   /** Set by the state whenever time goes on. */
   clusterMs: ClusterMs = 0;
+  readonly accounts = new Accounts((name, body) => this.store(ACCOUNT_PREFIX + name, body));
   private readonly byName = new Map<string, Kept>();
   private readonly byId = new Map<TokenId, Kept>();
   /** In the order in which they were revoked. */
@@ -246,8 +261,9 @@ export class RightsTable extends Table {
     const { name = '', admin = false } = this.askerOf(id, wallMs) ?? {};
     const own = this.byName.get(name);
     const told = list ? [...this.byName.values()] : own === undefined ? [] : [own];
-    const tokens = told.map(({ token: { password: kept, ...token } }) => ({
+    const tokens = told.map(({ asker, token: { password: kept, ...token } }) => ({
       ...token,
+      used: this.accounts.usedBy(asker),
       hasPassword: kept !== null,
     }));
     tokens.sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -258,6 +274,11 @@ export class RightsTable extends Table {
   /** How often the token may ask in a second; 0: there is no limit. */
   rateOf(id: TokenId): number {
     return this.on ? (this.find(id)?.token.rights.rate ?? 0) : 0;
+  }
+
+  /** How many bytes the token may write in a second; 0: there is no limit. */
+  rateBytesOf(id: TokenId): number {
+    return this.on ? (this.find(id)?.token.quota.rateBytes ?? 0) : 0;
   }
 
   run(command: RightsCommand, call: RightsCall): CommandResult {
@@ -273,7 +294,9 @@ export class RightsTable extends Table {
         role: 'role' in command ? command.role : '',
         ...('given' in command && { given: command.given }),
         ...('grant' in command && { rights: rangeText(command.grant) }),
-        ...('rights' in command && { rights: rightsText(this.byName.get(command.name) as Kept) }),
+        ...(('rights' in command || 'limits' in command) && {
+          rights: rightsText(this.byName.get(command.name) as Kept),
+        }),
         by: call.by,
       });
     return result;
@@ -307,6 +330,8 @@ export class RightsTable extends Table {
       this.revoked.set(name.slice(REVOKED_PREFIX.length), decodeRecord(logical, body, REVOCATION));
     else if (name.startsWith(ROLE_PREFIX))
       this.roles.set(name.slice(ROLE_PREFIX.length), decodeRecord(logical, body, ROLE));
+    else if (name.startsWith(ACCOUNT_PREFIX))
+      this.accounts.load(name.slice(ACCOUNT_PREFIX.length), logical, body);
     else if (name === LOGIN_KEYS) this.keys = decodeRecord(logical, body, KEYS).keys;
     else if (name === CHANGES_KEY) this.changes = decodeRecord(logical, body, CHANGES);
     else this.keep(decodeRecord(logical, body, TOKEN));
@@ -321,6 +346,11 @@ export class RightsTable extends Table {
     for (const kept of this.byName.values()) kept.forgetAsker();
   }
 
+  /** Is it the logical key of an account? */
+  static isOfAccount(logical: Buffer): boolean {
+    return logical.toString('utf8', 1).startsWith(ACCOUNT_PREFIX);
+  }
+
   /** For a state with losses: where there are tokens, the record that turns rights on may be among them. */
   turnOnIfUsed(): void {
     if (this.byName.size > 0) this.turn(true);
@@ -333,11 +363,16 @@ export class RightsTable extends Table {
           ...this.newToken(command.name, command.token, command.rights, call),
           more: ownMore(command.more),
           password: command.password ?? null,
+          quota: updatedQuota(NO_QUOTA, command.quota),
         });
       case 'token-rotate':
         return this.rotate(command.name, command.token, call.wallMs);
       case 'token-update':
         return this.update(command, call.wallMs);
+      case 'token-limit':
+        return this.edit(command.name, (before) =>
+          this.limited(before, command.limits, command.quota, call.wallMs),
+        );
       case 'token-password':
         return this.edit(command.name, () => ({ password: command.password }));
       case 'token-role':
@@ -445,19 +480,31 @@ export class RightsTable extends Table {
   }
 
   /** Gives the token other rights. Its secret and what it owns stay. */
-  private update({ name, rights: update, more }: CommandOf<'token-update'>, wallMs: number): CommandResult {
+  private update({ name, rights, more, quota }: CommandOf<'token-update'>, wallMs: number): CommandResult {
     const missing = this.missingRole(more ?? NO_MORE);
     if (missing !== undefined) return noRole(missing);
-    return this.edit(name, (before) => {
-      const { endsMs, rate } = update;
-      const rights = {
-        ...update,
-        endsMs: endsMs ?? before.rights.endsMs,
-        rate: rate ?? before.rights.rate,
-      };
-      const endsAtMs = endsMs === null ? before.endsAtMs : this.endOf(rights, wallMs);
-      return { rights, endsAtMs, more: ownMore(more) };
-    });
+    return this.edit(name, (before) => ({
+      ...this.limited(before, rights, quota, wallMs),
+      more: ownMore(more),
+    }));
+  }
+
+  /** What changes in a token. All that `update` and `quota` do not have, or have as null, stays. */
+  private limited(
+    before: StoredToken,
+    update: CommandOf<'token-limit'>['limits'],
+    quota: QuotaUpdate | undefined,
+    wallMs: number,
+  ): Partial<StoredToken> {
+    const { endsMs, rate } = update;
+    const rights = {
+      ...before.rights,
+      ...update,
+      endsMs: endsMs ?? before.rights.endsMs,
+      rate: rate ?? before.rights.rate,
+    };
+    const endsAtMs = endsMs === null ? before.endsAtMs : this.endOf(rights, wallMs);
+    return { rights, endsAtMs, quota: updatedQuota(before.quota, quota) };
   }
 
   private revoke(name: string, { position, wallMs, level }: RightsCall): CommandResult {
@@ -466,6 +513,7 @@ export class RightsTable extends Table {
     const refusal = this.whyNeeded(kept, null, level);
     if (refusal !== null) return refusal;
     this.remove(kept);
+    this.accounts.close(kept.asker.owner);
     if (level >= IDENTITY_LEVEL) this.remember(name, { position, wallMs });
     return DONE;
   }
@@ -527,10 +575,15 @@ export class RightsTable extends Table {
 
   /** Writes a record. Null removes it. */
   private write(name: string, body: Uint8Array | null): void {
+    this.store(name, body);
+    this.version += 1;
+  }
+
+  /** The same for a record that changes nobody's rights. */
+  private store(name: string, body: Uint8Array | null): void {
     this.rewrite(logicalKey(KIND_RIGHTS, Buffer.from(name)), this.bodies.get(name) ?? null, body);
     if (body === null) this.bodies.delete(name);
     else this.bodies.set(name, body);
-    this.version += 1;
   }
 
   private keep(token: StoredToken): void {
@@ -587,14 +640,15 @@ const keyText = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toS
 const rangeText = ({ access, from, to }: RangeGrant): string =>
   `${access} ${keyText(from)} to ${keyText(to)}`;
 
-function rightsText({ token: { rights, more } }: Kept): string {
+function rightsText({ token: { rights, more, quota } }: Kept): string {
   return [
     ...(rights.admin ? ['admin'] : []),
     ...rights.grants.map(({ access, prefix }) => `${access} ${keyText(prefix)}`),
     ...more.ranges.map(rangeText),
     ...more.roles.map((role) => `role ${role}`),
-    ...(rights.rate > 0 ? [`rate ${rights.rate}`] : []),
-    ...(rights.endsMs > 0 ? [`ends ${rights.endsMs}`] : []),
+    ...Object.entries({ rate: rights.rate, ...quota, ends: rights.endsMs }).flatMap(([limit, value]) =>
+      value > 0 ? [`${limit} ${value}`] : [],
+    ),
   ].join(', ');
 }
 

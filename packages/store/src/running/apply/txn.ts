@@ -53,6 +53,8 @@ export interface TxnCall {
   /** For the entries of journals and the jobs of queues. */
   readonly numbers: NewNumbers;
   readonly queues: QueueTable;
+  /** The account for a key that the command writes. */
+  readonly accountFor: (key: Uint8Array) => number;
   /** The level of the slot. */
   readonly level: number;
   /** Limits the results together. Nothing is read beyond it. */
@@ -155,6 +157,10 @@ class Branch {
     return areIn(this.deleted, key) ? null : this.space.lookup(key);
   }
 
+  private recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId): KvRecord {
+    return this.space.recordOfPut(key, value, before, this.call.accountFor(key), lease);
+  }
+
   /** The decoder refuses branches that name a key twice, but the state has made some of these keys. */
   private change(key: string, before: KvRecord | null, after: KvRecord | null): Failure | null {
     if (this.changes.has(key)) return CHANGED_TWICE;
@@ -175,7 +181,7 @@ class Branch {
     if (this.putBytes > REQUEST_BYTES_MAX)
       return errorResult('KVD_TOO_LARGE', 'the values that are kept are too large together');
     const lease = keepLease && before !== null ? leaseOf(before) : operation.lease;
-    return this.change(key, before, this.space.recordOfPut(operation.key, value, before, lease));
+    return this.change(key, before, this.recordOfPut(operation.key, value, before, lease));
   }
 
   private append({ journal, value }: OperationOf<'append'>): Failure | null {
@@ -252,7 +258,7 @@ class Branch {
   private changeTo(key: string, value: Uint8Array | null): Failure | null {
     const before = this.space.before(key);
     if (value === null) return before === null ? null : this.change(key, before, null);
-    return this.change(key, before, this.space.recordOfPut(keyBytes(key), value, before));
+    return this.change(key, before, this.recordOfPut(keyBytes(key), value, before, 0));
   }
 
   /** The next number under a prefix. `placeOf` returns the end of the key for a number. */
@@ -302,7 +308,7 @@ class Branch {
     const value = Buffer.from(sum.toString(), 'latin1');
     const lease = before === null ? 0 : leaseOf(before);
     this.results.push({ type: 'added', value: sum });
-    return this.change(key, before, this.space.recordOfPut(bytes, value, before, lease));
+    return this.change(key, before, this.recordOfPut(bytes, value, before, lease));
   }
 }
 

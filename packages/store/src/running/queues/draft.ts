@@ -1,7 +1,7 @@
 /** The changes of a revision that is in the making, as far as queues add to them. */
 import { keyBytes } from '../../bytes/bytes.js';
 import type { Change, KeySpace } from '../apply/key-space.js';
-import { leaseOf, valueOf } from '../state/kv-record.js';
+import { accountOf, leaseOf, valueOf } from '../state/kv-record.js';
 import type { QueueIndex } from './queue-index.js';
 import type { QueueTable } from './queue-table.js';
 
@@ -37,7 +37,10 @@ export class Draft {
   put(key: string, value: string | Uint8Array, lease = 0): void {
     const bytes = typeof value === 'string' ? Buffer.from(value) : value;
     const before = this.before(key);
-    this.set({ key, before, after: this.space.recordOfPut(keyBytes(key), bytes, before, lease) });
+    // The key goes on counting for who wrote it. One that the state makes counts for nobody.
+    const present = this.changes.get(key)?.after ?? before;
+    const account = present === null ? 0 : accountOf(present);
+    this.set({ key, before, after: this.space.recordOfPut(keyBytes(key), bytes, before, account, lease) });
   }
 
   delete(key: string): void {

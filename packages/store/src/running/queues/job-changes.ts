@@ -57,6 +57,11 @@ export function changesOfMove(
   }
 }
 
+const OF_WORK = /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
+
+/** Is it a key that workers write while they do jobs? */
+export const isOfWork = (key: string): boolean => OF_WORK.test(key);
+
 /** How many attempts have ended without finishing the job. */
 export function triesIn(value: Uint8Array | null): number {
   return wholeIn(Number(value === null ? 0 : Buffer.from(value).toString())) ?? 0;

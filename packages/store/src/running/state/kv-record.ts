@@ -11,6 +11,9 @@
  *     `------------------------------ stub ------------------------------------------------'
  *                                                              `-------- the value's record ----'
  *
+ * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's **account**, the
+ * lowest bits first (accounts.ts). It is 0 in all records from below QUOTAS_LEVEL.
+ *
  * The check is the CRC-32 of the value, mixed with its length. The hash covers key, numbers and value,
  * wherever the value is stored. It is the record's part of the content hash, and its checksum on disk. It
  * notices every burst of up to 32 flipped bits in key or value.
@@ -41,6 +44,9 @@ const VALUE_RECORD = 45;
 const VALUE_FORMAT = 1;
 const CHECK = 46;
 const STUB_BYTES = 50;
+/** The bits of a number's first word: those that belong to it, and the others. */
+const HIGH_BITS = 21;
+const SPARE_BITS = 32 - HIGH_BITS;
 const NO_VALUE = new Uint8Array(0);
 
 /**
@@ -57,6 +63,8 @@ interface PutNumbers {
   readonly lease: LeaseName;
   /** As DEFAULT_APART_BYTES; at least 1. */
   readonly apartBytes: number;
+  /** Below 2^32. */
+  readonly account?: number;
 }
 
 /** The record after a put; `before` is the record that the key had. */
@@ -64,15 +72,20 @@ export function putRecord(
   key: Uint8Array,
   value: Uint8Array,
   before: KvRecord | null,
-  { revision, lease, apartBytes }: PutNumbers,
+  { revision, lease, apartBytes, account = 0 }: PutNumbers,
 ): KvRecord {
   const isApart = value.length >= apartBytes;
   const start = isApart ? STUB_BYTES : VALUE;
   const record = Buffer.allocUnsafe(start + value.length);
   record.writeUInt8(isApart ? APART : INLINE, 0);
-  writeU53(record, before === null ? revision : readU53(before, CREATE), CREATE);
-  writeU53(record, revision, MOD);
-  writeU53(record, before === null ? 1 : readU53(before, VERSION) + 1, VERSION);
+  writeNumber(record, CREATE, before === null ? revision : numberAt(before, CREATE), account);
+  writeNumber(record, MOD, revision, account >>> SPARE_BITS);
+  writeNumber(
+    record,
+    VERSION,
+    before === null ? 1 : numberAt(before, VERSION) + 1,
+    account >>> (2 * SPARE_BITS),
+  );
   writeLease(record, lease, LEASE);
   record.set(value, start);
   const crc = crc32(value);
@@ -85,6 +98,22 @@ export function putRecord(
   return record;
 }
 
+/** Writes a number, and above it the lowest SPARE_BITS of `spare`. */
+function writeNumber(record: Buffer, offset: number, value: number, spare: number): void {
+  record.writeUInt32BE(((spare << HIGH_BITS) | Math.floor(value / 2 ** 32)) >>> 0, offset);
+  record.writeUInt32BE(value >>> 0, offset + 4);
+}
+
+const numberAt = (record: KvRecord, offset: number): number =>
+  (record.readUInt32BE(offset) % 2 ** HIGH_BITS) * 2 ** 32 + record.readUInt32BE(offset + 4);
+const spareAt = (record: KvRecord, offset: number): number => record.readUInt32BE(offset) >>> HIGH_BITS;
+
+export const accountOf = (record: KvRecord): number =>
+  (spareAt(record, CREATE) |
+    (spareAt(record, MOD) << SPARE_BITS) |
+    (spareAt(record, VERSION) << (2 * SPARE_BITS))) >>>
+  0;
+
 export const hashA = (record: KvRecord): number => record.readUInt32BE(HASH_A);
 export const hashB = (record: KvRecord): number => record.readUInt32BE(HASH_B);
 
@@ -93,16 +122,16 @@ export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): En
   const entry = {
     key,
     value: keysOnly ? NO_VALUE : valueOf(record),
-    createRevision: readU53(record, CREATE),
-    modRevision: readU53(record, MOD),
-    version: readU53(record, VERSION),
+    createRevision: numberAt(record, CREATE),
+    modRevision: numberAt(record, MOD),
+    version: numberAt(record, VERSION),
     lease: leaseOf(record),
   };
   const leaseId = longLeaseId(record, LEASE);
   return leaseId === undefined ? entry : { ...entry, leaseId };
 }
 
-export const modRevisionOf = (record: KvRecord): number => readU53(record, MOD);
+export const modRevisionOf = (record: KvRecord): number => numberAt(record, MOD);
 export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE);
 /** The record must not be a stub. */
 export const valueOf = (record: KvRecord): Buffer => record.subarray(isApart(record) ? STUB_BYTES : VALUE);
@@ -114,6 +143,8 @@ export const valueStart = (record: Buffer): number | null => (isApart(record) ? 
 export function sizeOf(record: KvRecord): number {
   return isApart(record) ? VALUE + record.readUInt32BE(LENGTH) : record.length;
 }
+
+export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - VALUE;
 
 /** True if the value is stored apart on disk. */
 export const isApart = (record: KvRecord): boolean => record[0] === APART;
@@ -204,7 +235,7 @@ export interface LeaseName {
 }
 
 /** High words from here on belong to ids above 2^53 - 1. */
-const LONG_FROM = 2 ** 21;
+const LONG_FROM = 2 ** HIGH_BITS;
 
 export function leaseName(id: bigint): LeaseName {
   return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };

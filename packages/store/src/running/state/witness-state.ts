@@ -52,6 +52,7 @@ export class WitnessState implements StateMachine {
     version: 0,
     changes: 0,
     rateOf: () => 0,
+    rateBytesOf: () => 0,
     nameOf: () => '',
     nextEndMs: null,
     takeNews: () => [],

@@ -1,0 +1,37 @@
+/** How much a token may store and write (RIGHTS.md, "Quotas"). */
+import type { KvdError } from '../errors.js';
+import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
+
+const [maxKeys, maxBytes, rateBytes] = [uint('most keys'), uint('most bytes'), uint('bytes a second')];
+
+/** 0: the token has no limit of that kind. */
+export const quotaCodec = record('quota', { maxKeys, maxBytes, rateBytes });
+export type Quota = Decoded<typeof quotaCodec>;
+export const NO_QUOTA: Quota = { maxKeys: 0, maxBytes: 0, rateBytes: 0 };
+
+/** What is null stays as it is. */
+export const quotaUpdate = record('quota', {
+  maxKeys: optional(maxKeys),
+  maxBytes: optional(maxBytes),
+  rateBytes: optional(rateBytes),
+});
+export type QuotaUpdate = Decoded<typeof quotaUpdate>;
+
+export function updatedQuota(before: Quota, update: QuotaUpdate | undefined): Quota {
+  return {
+    maxKeys: update?.maxKeys ?? before.maxKeys,
+    maxBytes: update?.maxBytes ?? before.maxBytes,
+    rateBytes: update?.rateBytes ?? before.rateBytes,
+  };
+}
+
+/** The keys that count for a token, and the bytes of their names and values. */
+export const usedCodec = record('use', { keys: uint('keys'), bytes: uint('bytes') });
+export type Used = Decoded<typeof usedCodec>;
+
+/** Begins the message of a refusal. Its code is KVD_FORBIDDEN, because clients of 0.3.0 cannot read a new one. */
+export const QUOTA_EXCEEDED = 'quota exceeded';
+
+export function isOverQuota({ code, message }: Pick<KvdError, 'code' | 'message'>): boolean {
+  return code === 'KVD_FORBIDDEN' && message.startsWith(QUOTA_EXCEEDED);
+}

@@ -1,0 +1,198 @@
+/**
+ * Counts the keys of each token, and judges its quota (RIGHTS.md, "Quotas"). A token has an account for each range
+ * that it has written in, and the record of a key names the account of who wrote it last.
+ *
+ * Rule: an account has the sums over the present records that name it. A number is never given twice.
+ * Why it holds: every change of a key passes count() with the records before and after it (key-space.ts), and the sums are
+ *   part of the state. So they are the same on every replica, and after a restart.
+ */
+import {
+  type Asker,
+  bin,
+  type Decoded,
+  encodeAs,
+  KEY_BYTES_MAX,
+  OWNER_BYTES_MAX,
+  QUOTA_EXCEEDED,
+  RANGE_END_BYTES_MAX,
+  record,
+  str,
+  uint,
+  type Used,
+} from '@kvd/protocol';
+import { decodeRecord } from '../../bytes/sealed.js';
+import { isOfWork } from '../queues/job-changes.js';
+import { accountOf, type KvRecord, valueLengthOf } from '../state/kv-record.js';
+import { errorResult, type Failure } from './batches.js';
+import type { Change } from './key-space.js';
+import { Victims } from './victims.js';
+
+const ACCOUNT = record('account', {
+  number: uint('number'),
+  owner: str('owner', OWNER_BYTES_MAX),
+  from: bin('from', KEY_BYTES_MAX),
+  to: bin('to', RANGE_END_BYTES_MAX),
+  keys: uint('keys'),
+  bytes: uint('bytes'),
+});
+type Account = Omit<Decoded<typeof ACCOUNT>, keyof Used> & { keys: number; bytes: number };
+
+/** The record without a name has the number that was given last. */
+const LAST = uint('last account');
+/** Workers may go this many times over a quota: they have to write to empty a queue. */
+const WORK_FACTOR = 2;
+
+export class Accounts {
+  private readonly byNumber = new Map<number, Account>();
+  private readonly byOwner = new Map<string, readonly Account[]>();
+  /** The accounts in whose ranges a token may still write. A token is another Asker whenever its rights change. */
+  private readonly counted = new WeakMap<Asker, Account[]>();
+  private readonly changed = new Set<Account>();
+  private last = 0;
+
+  /** @param write stores a record under a name; null removes it */
+  constructor(private readonly write: (name: string, body: Uint8Array | null) => void) {}
+
+  get isEmpty(): boolean {
+    return this.byNumber.size === 0;
+  }
+
+  /** The account for a key that the token writes. 0: there is no token, or it has no right to the key. */
+  numberFor(asker: Asker | null, key: Uint8Array): number {
+    const range = asker?.writable.rangeWith(key);
+    if (asker === null || range === undefined) return 0;
+    const own = this.countedFor(asker);
+    const known = own.find(
+      ({ from, to }) => Buffer.compare(from, range.from) === 0 && Buffer.compare(to, range.to) === 0,
+    );
+    if (known !== undefined) return known.number;
+    this.giveThrough(this.last + 1);
+    const account = this.keep({ ...range, number: this.last, owner: asker.owner, keys: 0, bytes: 0 });
+    own.push(account);
+    this.changed.add(account);
+    return account.number;
+  }
+
+  /** A record of the key comes (1) or goes (-1). */
+  count(key: string, kept: KvRecord | null, sign: 1 | -1): void {
+    const account = kept === null ? undefined : this.byNumber.get(accountOf(kept));
+    if (account === undefined) return;
+    add(account, key, kept as KvRecord, sign);
+    this.changed.add(account);
+  }
+
+  /** Writes the accounts that have changed. To be called at the end of each slot. */
+  settle(): void {
+    if (this.changed.size === 0) return;
+    for (const account of this.changed) this.write(String(account.number), encodeAs(ACCOUNT, account));
+    this.changed.clear();
+  }
+
+  usedBy(asker: Asker): Used {
+    const used = { keys: 0, bytes: 0 };
+    for (const { keys, bytes } of this.countedFor(asker)) {
+      used.keys += keys;
+      used.bytes += bytes;
+    }
+    return used;
+  }
+
+  /** Why the token may not make these changes; null: it may. What does not add to its keys or bytes is never refused. */
+  refusalOf(asker: Asker, changes: readonly (Change | Victims)[]): Failure | null {
+    const { maxKeys, maxBytes } = asker.quota;
+    if (maxKeys === 0 && maxBytes === 0) return null;
+    const growth = this.growthOf(asker, changes);
+    const used = this.usedBy(asker);
+    const isWork = changes.every(
+      (change) => change instanceof Victims || change.after === null || isOfWork(change.key),
+    );
+    for (const [unit, max] of [
+      ['keys', maxKeys],
+      ['bytes', maxBytes],
+    ] as const) {
+      const more = growth[unit];
+      if (max === 0 || more <= 0 || used[unit] + more <= max * (isWork ? WORK_FACTOR : 1)) continue;
+      return errorResult(
+        'KVD_FORBIDDEN',
+        `${QUOTA_EXCEEDED}: the token ${asker.name} has ${used[unit]} ${unit}, this adds ${more}, and --max-${unit} is ${max}. ` +
+          'Nothing was changed. Delete keys, or let an admin raise the quota',
+      );
+    }
+    return null;
+  }
+
+  private growthOf(asker: Asker, changes: readonly (Change | Victims)[]): Used {
+    const own = new Set(this.countedFor(asker).map(({ number }) => number));
+    const growth = { keys: 0, bytes: 0 };
+    const note = (key: string, kept: KvRecord | null, sign: 1 | -1): void => {
+      if (kept !== null && own.has(accountOf(kept))) add(growth, key, kept, sign);
+    };
+    for (const change of changes) {
+      if (change instanceof Victims)
+        for (const [i, key] of change.keys.entries()) note(key, change.recordAt(i), -1);
+      else {
+        note(change.key, change.before, -1);
+        note(change.key, change.after, 1);
+      }
+    }
+    return growth;
+  }
+
+  /** The token has ended. Its keys count for nobody from now on. */
+  close(owner: string): void {
+    for (const account of this.ownedBy(owner)) {
+      this.byNumber.delete(account.number);
+      this.changed.delete(account);
+      this.write(String(account.number), null);
+    }
+    this.byOwner.delete(owner);
+  }
+
+  /** Loads one record. @throws StoreError damaged */
+  load(name: string, logical: Buffer, body: Buffer): void {
+    if (name === '') this.last = decodeRecord(logical, body, LAST);
+    else this.keep(decodeRecord(logical, body, ACCOUNT));
+  }
+
+  /** For a state with losses: empties all accounts. Returns what counts the keys that are left. */
+  countAnew(): (key: string, kept: KvRecord) => void {
+    for (const account of this.byNumber.values())
+      this.changed.add(Object.assign(account, { keys: 0, bytes: 0 }));
+    const highest = [...this.byNumber.keys()].reduce((a, b) => Math.max(a, b), this.last);
+    if (highest > 0) this.giveThrough(highest);
+    return (key, kept) => {
+      if (accountOf(kept) > this.last) this.giveThrough(accountOf(kept));
+      this.count(key, kept, 1);
+    };
+  }
+
+  private giveThrough(last: number): void {
+    this.last = last;
+    this.write('', encodeAs(LAST, last));
+  }
+
+  /** Copies the range, which may be a view on the bytes of something large. */
+  private keep({ from, to, ...rest }: Account): Account {
+    const account = { ...rest, from: Uint8Array.from(from), to: Uint8Array.from(to) };
+    this.byNumber.set(account.number, account);
+    this.byOwner.set(account.owner, [...this.ownedBy(account.owner), account]);
+    return account;
+  }
+
+  private ownedBy(owner: string): readonly Account[] {
+    return this.byOwner.get(owner) ?? [];
+  }
+
+  private countedFor(asker: Asker): Account[] {
+    const known = this.counted.get(asker);
+    if (known !== undefined) return known;
+    const own = this.ownedBy(asker.owner).filter((each) => asker.writable.meets(each));
+    this.counted.set(asker, own);
+    return own;
+  }
+}
+
+function add(sums: { keys: number; bytes: number }, key: string, kept: KvRecord, sign: 1 | -1): void {
+  sums.keys += sign;
+  sums.bytes += sign * (key.length + valueLengthOf(kept));
+}
