@@ -135,9 +135,26 @@ t.test('people look after data in the console', { skip: NO_BROWSER }, async (t) 
     const withAdmin = { KVCTL_TOKEN: String(admin?.['token']) };
     const made = await runProgram(
       kvctlBin,
-      ['-e', endpoints.join(), '-o', 'json', 'token', 'create', 'ann', '--read', 'shop/prices/'],
+      [
+        '-e',
+        endpoints.join(),
+        '-o',
+        'json',
+        'token',
+        'create',
+        'ann',
+        '--read',
+        'shop/prices/',
+        '--max-keys',
+        '1000',
+      ],
       { env: withAdmin },
     );
+    const ofAdmin = await openConsole(browser, port, '#/coordination');
+    await ofAdmin.getByLabel('Token').fill(withAdmin.KVCTL_TOKEN);
+    await ofAdmin.getByRole('button', { name: 'Log in' }).click();
+    await ofAdmin.getByText('0 of 1,000 keys, 0 B').waitFor();
+    await ofAdmin.close();
     const page = await openConsole(browser, port, '#/data');
     await page.getByLabel('Token').fill('kvd_wrong');
     await page.getByRole('button', { name: 'Log in' }).click();

@@ -83,7 +83,7 @@ class Users {
 
 test('users of the etcd API', async (t) => {
   const users = await Users.start(t);
-  // In this order: the first leader is killed, and rights are off at last.
+  // In this order: the first leader is killed, and rights are off for a while.
   await t.test('whoever guesses passwords holds up nobody', (each) => guessing(each, users));
   await t.test('a login counts at every replica, and ends with its password', (each) => logins(each, users));
   await t.test('kvctl shows users as tokens, and gives them rights', (each) => tokens(each, users));
@@ -176,4 +176,13 @@ async function tokens(t: Test, users: Users): Promise<void> {
     (await kvctl('token', 'create', 'cid', '--range', 'red', 'b', 'd')).stderr,
     /read, write or write-only/,
   );
+
+  t.equal((await kvctl('token', 'update', 'app', '--max-keys', '1')).code, 0);
+  await users.ask(one, 'auth/enable', {});
+  const app = await users.logIn(one, 'app', 'two');
+  t.equal((await users.put(one, 'app/first', app)).code, undefined);
+  t.match(await users.put(one, 'app/second', app), {
+    code: 8,
+    message: /^quota exceeded: .* --max-keys is 1/,
+  });
 }

@@ -110,6 +110,16 @@ const COMMANDS = {
     },
     'admin',
   ],
+  'token-limit': [
+    {
+      type: 'token-limit',
+      origin: NO_ORIGIN,
+      name: 'x',
+      limits: { endsMs: null, rate: 1 },
+      quota: { maxKeys: 0, maxBytes: null, rateBytes: 1 },
+    },
+    'admin',
+  ],
   'token-rotate': [{ type: 'token-rotate', origin: NO_ORIGIN, name: 'x', token: tokenIdOf('x') }, 'admin'],
   'token-password': [
     { type: 'token-password', origin: NO_ORIGIN, name: 'x', password: { hash: 'h', login: tokenIdOf('y') } },

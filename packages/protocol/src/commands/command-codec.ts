@@ -165,7 +165,7 @@ const chosenLease: Codec<CommandOf<'lease-grant'>> = codec(
 /** Absent rights are written as none. */
 const more: Codec<MoreRights> = {
   ...moreRights,
-  write: (out, rights = NO_MORE) => moreRights.write(out, rights),
+  write: (out, rights: MoreRights | undefined) => moreRights.write(out, rights ?? NO_MORE),
 };
 const somePassword = optional(password);
 const wideCreate: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
@@ -298,9 +298,9 @@ const TYPES: readonly (CommandType | undefined)[] = [
 const newest = (name: Command['type']): number => TYPES.findLastIndex((each) => each?.name === name);
 const OPEN_SESSION_BY = newest('open-session');
 const LEASE_GRANT_AS_CHOSEN = newest('lease-grant');
-/** The number of the form that came with a level. */
+/** The number of the newest form that came with a level. */
 const ofLevel = (name: Command['type'], level: number): number =>
-  TYPES.findIndex((each) => each?.name === name && each.level === level);
+  TYPES.findLastIndex((each) => each?.name === name && each.level === level);
 const ASKED = newest('asked');
 /** The numbers of transactions: one for each level that has added something to them. */
 const TXN_NUMBERS = [...TYPES.keys()].filter((number) => TYPES[number]?.name === 'txn');

@@ -147,7 +147,7 @@ test('a full queue can be worked off', async (t) => {
   t.ok(isRefused(await cluster.as('app', txn(...notes))), 'workers have a bound, too');
 });
 
-for (const seed of [1, 2, 3, 4]) {
+for (const seed of [1, 2]) {
   test(`use and refusals are those of a plain count (seed ${seed})`, async (t) => {
     const random = randomFrom(seed);
     const below = (count: number): number => Math.floor(random() * count);

@@ -3,7 +3,7 @@
  * makes of it with what was there.
  */
 import type { Configuration } from '@kvd/paxos';
-import { type JournalPage, LEVEL } from '@kvd/protocol';
+import { type Command, encodeCommand, type JournalPage, LEVEL, tokenIdOf } from '@kvd/protocol';
 import { closeSync, cpSync, openSync, readdirSync, readFileSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
@@ -324,6 +324,24 @@ t.test('a journal whose last number is lost goes on far above all that are known
     const asked = { type: 'journal', timeoutMs: 1, consistency: 'stale', from: 0, limit: 1 } as const;
     const page = await call<JournalPage>((done) => state.journal({ ...asked, journal: 'lost' }, done));
     t.equal(page.last, 2 + RESTORE_STEP, 'also if only the entries are left');
+  });
+});
+
+t.test('a key that is lost counts for its token no more', async (t) => {
+  const token = tokenIdOf('app');
+  const rights = { admin: true, grants: [], endsMs: 0, rate: 0 };
+  const asApp = (key: string): Command => ({ type: 'asked', token, command: encodeCommand(put(key, 'x')) });
+  const { directory } = await written(t, {
+    more: async (state) => {
+      // A configuration counts from 16 slots later on.
+      for (let slot = 0; slot < 16; slot += 1) await run(state, []);
+      await run(state, [{ type: 'token-create', origin: NO_ORIGIN, name: 'app', token, rights }]);
+      await run(state, [asApp('kept'), asApp('lost')]);
+    },
+  });
+  await damageRecord(directory, stateKey(1, Buffer.from('klost')));
+  await contentOf(t, await recovery(t, directory), async (state) => {
+    t.same(state.auth(token, 0, false).tokens[0]?.used, { keys: 1, bytes: 5 });
   });
 });
 
