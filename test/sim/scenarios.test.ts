@@ -71,7 +71,7 @@ const CHANGED: Readonly<Record<string, RegExp>> = {
 };
 
 /** Seeds that cover most changes at present. If their plans change, the test goes on to other seeds. */
-const CHANGEFUL = [639, 711, 727, 648];
+const CHANGEFUL = [602, 607, 613, 616, 619, 648, 950];
 
 test('seeds with spare machines cover every kind of change of the members', async (t) => {
   const missing = new Set(Object.keys(CHANGED));
