@@ -1,7 +1,7 @@
 /** Tokens and rights on a cluster of real processes, one of them a witness: over the client, HTTP and kvctl. */
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { connect, type KvdClient } from '@kvd/client';
+import { connect, type KvdClient, op } from '@kvd/client';
 import t from 'tap';
 import { jsonLines, kvctlBin, type RunResult, runProgram, startCluster } from '../support/cluster.js';
 
@@ -265,6 +265,23 @@ t.test('a quota holds at every replica and door, and is shown beside the use', a
       code: 2,
       stderr: /is no size/,
     });
+});
+
+t.test('a put passes the transactions that another token has waiting', async (t) => {
+  const flood = await client(await secretOf(['token', 'create', 'flood', '--write', 'kvd/queue/'], admin));
+  const kv = await client(admin);
+  await Promise.all([kv.put('lone', '1'), flood.queue('q').add(0)]);
+  const jobs = Array.from({ length: 500 }, (_, n) => op.enqueue('q', n));
+  const all = Array.from({ length: 24 }, () =>
+    flood
+      .txn()
+      .then(...jobs)
+      .commit({ timeoutMs: 120_000 }),
+  );
+  await Promise.race(all);
+  const { revision } = await kv.put('lone', '2', { timeoutMs: 120_000 });
+  const later = (await Promise.all(all)).filter((done) => done.revision > revision).length;
+  t.ok(later >= 12, `${later} of 24 came after it`);
 });
 
 t.test('the owner of a machine gets another admin token, and nobody else does', async (t) => {

@@ -20,6 +20,7 @@ import {
   OWN_TOKEN,
   type Request,
   type Response,
+  NO_ORIGIN,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import type { ReplySink } from '../src/api.js';
@@ -38,6 +39,7 @@ import { targetsAt } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
 import type { MessageOf } from '../src/wire/peer-codec.js';
 import { type RequestHost, RequestServer } from '../src/requests/request-server.js';
+import { FairShares } from '../src/requests/fair-shares.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
 import { Steps } from '../src/steps/steps.js';
@@ -463,11 +465,15 @@ test('a read that the state fails is a failure of the state, one that asks for t
       },
     };
     const failed: Error[] = [];
-    const reader = new StateReader(state as unknown as StateMachine, {
-      isReadable: () => true,
-      retry: () => t.fail('it is answered'),
-      onFailure: (error) => failed.push(error),
-    });
+    const reader = new StateReader(
+      state as unknown as StateMachine,
+      {
+        isReadable: () => true,
+        retry: () => t.fail('it is answered'),
+        onFailure: (error) => failed.push(error),
+      },
+      new FairShares(20),
+    );
     const answers: Response[] = [];
     const sink = { reply: (_id: number, response: Response) => void answers.push(response) };
     const request = {
@@ -542,7 +548,7 @@ function requestsTo(leader: number): {
     steps: new Steps(1),
     ticks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
-    levels: { whyTooNew: () => '' },
+    levels: { whyTooNew: () => '', present: 0 },
     neighbours: { of: () => [] },
     traffic: {
       send: (_to: ReplicaId, { forwardId, request }: MessageOf<'forward'>) =>
@@ -551,6 +557,29 @@ function requestsTo(leader: number): {
   };
   return { requests: new RequestServer(replica as unknown as RequestHost, 1), node, forwards };
 }
+
+test('a follower passes on a share of the large requests of a token, and those of another one at once', async (t) => {
+  const { requests, forwards } = requestsTo(2);
+  const ask = (token: string, bytes: number): void => {
+    const command = encodeCommand({
+      type: 'put',
+      origin: NO_ORIGIN,
+      key: Buffer.from('k'),
+      value: Buffer.alloc(bytes),
+    });
+    requests.request({ token, reply: () => {} }, 1, { type: 'mutate', timeoutMs: 5_000, command }, false);
+  };
+  ask('other', 1);
+  for (let i = 0; i < 6; i += 1) ask('flood', 1_000_000);
+  ask('other', 1);
+  t.equal(forwards.length, 4, 'two of each');
+  requests.onForwardReply(2, forwards[1]?.id ?? 0, { type: 'result', result: { type: 'done' } }, 0);
+  requests.submit();
+  t.equal(forwards.length, 5, 'an answer makes room');
+  requests.onForwardsLost(2, 'the connection ended');
+  requests.submit();
+  t.equal(forwards.length, 7, 'and so do requests that are lost, though they still wait for their answer');
+});
 
 test('a request that may have been done is repeated for at most half the life of an Idempotency-Key, also after a sleep', (t) => {
   const { requests, forwards } = requestsTo(2);

@@ -1,5 +1,13 @@
 /** One token cannot keep the others from the state, nor from the log. */
-import { encodeCommand, OWN_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
+import {
+  encodeCommand,
+  NO_ORIGIN,
+  op,
+  OWN_TOKEN,
+  type Request,
+  type Response,
+  type TokenId,
+} from '@kvd/protocol';
 import { test } from 'tap';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import type { StateMachine } from '../src/ports.js';
@@ -7,6 +15,7 @@ import { refusalOfCommand } from '../src/requests/asking.js';
 import { Batcher } from '../src/requests/batcher.js';
 import { FairShares } from '../src/requests/fair-shares.js';
 import { Pending } from '../src/requests/pending.js';
+import { StateQueue } from '../src/requests/state-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
 import { TurnQueue } from '../src/requests/turns.js';
 
@@ -54,11 +63,15 @@ test('few scans run at once, another token comes next, and nobody reads for thos
   };
   let isReadable = true;
   const retried: Pending[] = [];
-  const reader = new StateReader(state as unknown as StateMachine, {
-    isReadable: () => isReadable,
-    retry: (pending) => void retried.push(pending),
-    onFailure: (error) => t.fail(error),
-  });
+  const reader = new StateReader(
+    state as unknown as StateMachine,
+    {
+      isReadable: () => isReadable,
+      retry: (pending) => void retried.push(pending),
+      onFailure: (error) => t.fail(error),
+    },
+    new FairShares(20),
+  );
   const read = (pending: Pending): Pending => {
     reader.read(pending, SCAN, 1, { clusterMs: 0, wallMs: 0 });
     return pending;
@@ -145,6 +158,65 @@ test('a token has all slots while it is alone, and only its share while another 
   t.equal(propose().length, 128, 'nothing of a leadership that is over stays counted');
   pass(10_000);
   t.equal(propose().length, 4_096, 'the other one has gone');
+});
+
+/** Shares that know of two tokens, with a clock that the test sets. */
+function inCompany(): { shares: FairShares; clock: { ms: number } } {
+  const clock = { ms: 0 };
+  const shares = new FairShares(20, () => clock.ms);
+  for (const token of [SMALL, ADMIN]) shares.onRequest(pendingOf(token, SCAN));
+  return { shares, clock };
+}
+
+test('a transaction costs by its operations, and who floods with slow ones rests between them', async (t) => {
+  const { shares, clock } = inCompany();
+  const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
+  const ballot = { counter: 1, replicaId: 1 };
+  const add = (token: TokenId, jobs: number): void => {
+    const success = Array.from({ length: jobs }, () => op.enqueue('q', 1));
+    const command = encodeCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] });
+    batcher.add(pendingOf(token, { type: 'mutate', timeoutMs: 1_000, command }), command);
+  };
+  /** Proposes a slot that takes so long. Returns the tokens in it. */
+  const slotOf = (ms: number): TokenId[] => {
+    const batch = batcher.take(ballot, 0, 0);
+    if (batch === null) return [];
+    batcher.onProposed(1, ballot, batch.requests);
+    clock.ms += ms;
+    batcher.onApplied({ slot: 1, value: batch.value }, Array(batch.requests.length).fill({ type: 'done' }));
+    return batch.requests.map(({ token }) => token);
+  };
+  add(ADMIN, 1);
+  slotOf(2);
+  for (let i = 0; i < 4; i += 1) add(SMALL, 500);
+  t.same(slotOf(10), [SMALL], 'few bytes, and a whole share');
+  t.same(slotOf(52), [SMALL], 'no rest after a quick slot');
+  add(ADMIN, 1);
+  t.same(slotOf(2), [ADMIN], 'a slow one gives others their turn');
+  for (let tick = 0; tick < 4; tick += 1) shares.tick();
+  t.same(slotOf(2), [], 'for twice the 50 ms that it was late');
+  shares.tick();
+  t.same([slotOf(2), slotOf(500)], [[SMALL], [SMALL]]);
+  add(SMALL, 1);
+  t.same(slotOf(2), [SMALL], 'who has nothing waiting is no flood');
+});
+
+test('of many reads of one token a share is answered in a turn, and those of another one pass them', async (t) => {
+  const { shares } = inCompany();
+  const queue = new StateQueue();
+  for (const token of [...Array<TokenId>(1_500).fill(SMALL), ADMIN]) queue.add(pendingOf(token, SCAN));
+  queue.onConfirmed([{ token: queue.takeToken(1) ?? 0, slot: 1 }]);
+  const served: TokenId[] = [];
+  const serve = ({ token }: Pending): void => {
+    served.push(token);
+    shares.onRead(token, 0);
+  };
+  t.equal(queue.pump(1, serve, shares.mayRead), false);
+  t.same([served.length, served.at(-1)], [1_025, ADMIN]);
+  shares.onNextTurn();
+  t.equal(queue.pump(1, serve, shares.mayRead), true);
+  t.equal(served.length, 1_501);
 });
 
 test('a client cannot fill the log with commands that need no right', async (t) => {

@@ -111,7 +111,7 @@ const BUSY_MS = 1_000;
 const PAUSE_MS_MAX = 200;
 
 /** Makes pauses while clients write, so that the scrub takes a quarter of the time. */
-function givingWay(state: KvState): (goOn: () => void) => void {
+export function givingWay(state: Pick<KvState, 'appliedThrough'>): (goOn: () => void) => void {
   let [slot, beganMs, busyUntilMs] = [state.appliedThrough, performance.now(), 0];
   return (goOn) => {
     const nowMs = performance.now();

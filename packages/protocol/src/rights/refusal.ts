@@ -133,8 +133,10 @@ function refusalOfOne(need: Need, asker: Asker, owners: Owners): Refusal | null 
       return rangesFor(asker, need.access).covers(need.from, need.to)
         ? null
         : forbidden(asker, `may not ${need.access} all keys ${shownRange(need.from, need.to)}`);
-    case 'new-key':
-      return refusalOfOne({ ...need, ...rangeOfPrefix(need.prefix), type: 'range' }, asker, owners);
+    case 'new-key': {
+      const { access, prefix } = need;
+      return refusalOfOne({ type: 'range', access, from: prefix, to: prefixEnd(prefix) }, asker, owners);
+    }
     case 'session': {
       const owner = owners.ofSession(need.session);
       if (owner === undefined || owner === asker.owner) return null;

@@ -13,7 +13,6 @@ import {
   splitAsked,
   type TokenId,
   TOKENS_LEVEL,
-  type TxnOperation,
 } from '@kvd/protocol';
 import type { Rights } from '../ports.js';
 import type { Outstanding } from './pending.js';
@@ -57,17 +56,17 @@ export function withToken(command: Uint8Array, token: TokenId, level: number): U
   return encodeCommand({ type: 'asked', token: sentIdOf(token, level), command });
 }
 
-const STORES_NOTHING: ReadonlySet<TxnOperation['type']> = new Set(['get', 'delete', 'delete-range']);
+const STORING: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
 
-/** Can the command put anything? */
-function storesData(bytes: Uint8Array): boolean {
+/** The operations in both branches of a transaction; of another command, itself. */
+export function operationsOf(bytes: Uint8Array): readonly { readonly type: string }[] {
   try {
     const command = decodeCommand(bytes);
-    if ('command' in command) return storesData(command.command);
-    if (command.type !== 'txn') return command.type === 'put';
-    return [...command.success, ...command.failure].some(({ type }) => !STORES_NOTHING.has(type));
+    if ('command' in command) return operationsOf(command.command);
+    return command.type === 'txn' ? [...command.success, ...command.failure] : [command];
   } catch {
-    return false;
+    // The state machine says what is wrong with it.
+    return [];
   }
 }
 
@@ -99,7 +98,7 @@ class Share implements Outstanding {
   /** Counts a command. Returns why it has to wait; null: it need not. One that stores nothing never waits. */
   takeBytes(command: Uint8Array, rateBytes: number): string | null {
     if (rateBytes !== this.rateBytes) this.leftBytes = this.rateBytes = rateBytes;
-    if (rateBytes === 0 || !storesData(command)) return null;
+    if (rateBytes === 0 || !operationsOf(command).some(({ type }) => STORING.has(type))) return null;
     if (this.leftBytes <= 0) return `this token may write ${rateBytes} bytes a second (--rate-bytes)`;
     this.leftBytes -= command.length;
     return null;

@@ -16,7 +16,7 @@ interface Proposed {
   readonly requests: (Pending | null)[];
   /** Was the value proposed in the present leadership? Then it will be chosen soon. */
   isUnderWay: boolean;
-  readonly tick: number;
+  readonly atMs: number;
 }
 
 export interface BatcherLimits {
@@ -97,7 +97,7 @@ export class Batcher {
       this.queue.take();
       this.count(pending.token, -command.length);
       if (pending.answered) continue;
-      this.shares.onProposed(pending, command.length);
+      this.shares.onProposed(pending, command);
       requests.push(pending);
       commands.push(command);
       bytes += command.length;
@@ -116,7 +116,7 @@ export class Batcher {
     if (earlier) this.end(earlier);
     for (const pending of requests) pending.entered = true;
     this.underWay += requests.length;
-    this.proposed.set(slot, { ballot, requests, isUnderWay: true, tick: this.shares.nowTick });
+    this.proposed.set(slot, { ballot, requests, isUnderWay: true, atMs: this.shares.exactMs() });
     return earlier === undefined ? [] : stillWaiting(earlier);
   }
 
@@ -128,9 +128,9 @@ export class Batcher {
     const proposed = this.proposed.get(entry.slot);
     if (!proposed) return [];
     this.proposed.delete(entry.slot);
-    this.end(proposed);
-    if (results.length === 0 || !isOf(proposed.ballot, entry.value)) return stillWaiting(proposed);
-    this.shares.onApplied(proposed.tick);
+    const isDone = results.length > 0 && isOf(proposed.ballot, entry.value);
+    this.end(proposed, isDone);
+    if (!isDone) return stillWaiting(proposed);
     for (const [i, pending] of proposed.requests.entries()) {
       pending?.reply({ type: 'result', result: results[i] as CommandResult });
     }
@@ -173,10 +173,10 @@ export class Batcher {
     return taken.filter((pending) => !pending.answered);
   }
 
-  private end(proposed: Proposed): void {
+  private end(proposed: Proposed, isDone = false): void {
     if (!proposed.isUnderWay) return;
     this.underWay -= proposed.requests.length;
-    this.shares.onEnded(proposed.requests);
+    this.shares.onEnded(proposed.requests, this.bytesOf, isDone ? proposed.atMs : undefined);
     proposed.isUnderWay = false;
   }
 }

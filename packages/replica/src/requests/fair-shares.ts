@@ -1,20 +1,32 @@
 /**
- * Keeps one token from filling the slots that everybody has to wait for, and tells who asks the leader most.
+ * Keeps one token from taking the time that everybody has to wait for, and tells who asks this replica most.
  *
- * Rule: while several tokens ask, each has only a share of work under way in slots. The rest of its commands wait in the
- *   batcher, where others pass them. A token that is alone has no such bound.
- * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order.
+ * Rule: while several tokens ask, each has only a share of work under way in slots, and rests after a slot that it has made
+ *   slow. The rest of its commands wait in the batcher, where others pass them. Of its reads, a share is answered in each
+ *   turn of the event loop. A token that is alone has no such bounds.
+ * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order. A read that
+ *   is answered later sees a newer state.
  */
 import { Holdings, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
 import type { TokenUse } from '../api.js';
+import { operationsOf } from './asking.js';
 import type { Pending } from './pending.js';
 
-/** Work is counted in bytes, and a command costs this much besides its own. */
+/** Work is counted in bytes, and a request or an operation of a transaction costs this much besides its own. */
 const COMMAND_COST = 128;
 /** About 200 small puts, or one large command: some milliseconds of work. */
 const SHARE = 32 * 1024;
+/** A byte that is read costs less than one that all replicas write. */
+const READ_SHARE = 4 * SHARE;
+/** Shorter commands have few operations, and are not decoded to count them. */
+const FEW_OPERATIONS_BYTES = 512;
 /** A token that has asked is expected again for this long. */
 const COMPANY_MS = 10_000;
+/** A slot is slow if it takes this much longer than the quickest. */
+const SLOW_MS = 20;
+/** A token rests this many times as long as its slot was late, if another one has asked within WINDOW_MS. */
+const REST_FACTOR = 2;
+const REST_MS_MAX = 1_000;
 const WINDOW_MS = 2_000;
 const BUSIEST_MAX = 5;
 
@@ -26,41 +38,46 @@ interface Used {
 
 export class FairShares {
   private nowMs = 0;
-  private last = { token: NO_TOKEN, untilMs: 0 };
-  private companyUntilMs = 0;
+  private last = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
+  /** When a token last asked soon after another one. */
+  private companyMs = Number.NEGATIVE_INFINITY;
   private readonly costs = new Map<Pending, number>();
   private readonly underWay = new Holdings();
-  /** The fewest ticks that a slot took. Between far sites most work under way is on the line, and holds nobody up. */
-  private quickestTicks = Number.POSITIVE_INFINITY;
+  private readonly restingUntilMs = new Map<TokenId, number>();
+  /** What was read in this turn of the event loop. */
+  private read = new Holdings();
+  /** The shortest time that a slot took. Between far sites most work under way is on the line, and holds nobody up. */
+  private quickestMs = Number.POSITIVE_INFINITY;
   private using = new Map<TokenId, Used>();
   private used = new Map<TokenId, Used>();
   private windowEndMs = WINDOW_MS;
 
-  constructor(private readonly tickMs: number) {}
-
-  get nowTick(): number {
-    return Math.round(this.nowMs / this.tickMs);
-  }
+  /** @param exactMs a clock that is finer than ticks */
+  constructor(
+    private readonly tickMs: number,
+    readonly exactMs: () => number = () => 0,
+  ) {}
 
   /** Do several tokens ask? */
   get areOn(): boolean {
-    return this.nowMs < this.companyUntilMs;
+    return this.nowMs < this.companyMs + COMPANY_MS;
   }
 
   tick(): void {
     this.nowMs += this.tickMs;
+    for (const [token, untilMs] of this.restingUntilMs)
+      if (untilMs <= this.nowMs) this.restingUntilMs.delete(token);
     if (this.nowMs < this.windowEndMs) return;
     this.windowEndMs = this.nowMs + WINDOW_MS;
     this.used = this.using;
     this.using = new Map();
   }
 
-  /** The leader has taken a request. */
+  /** A request has come, from a client or another replica. */
   onRequest({ token, request }: Pending): void {
     if (token === NO_TOKEN || token === OWN_TOKEN) return;
-    const untilMs = this.nowMs + COMPANY_MS;
-    if (token !== this.last.token && this.nowMs < this.last.untilMs) this.companyUntilMs = untilMs;
-    this.last = { token, untilMs };
+    if (token !== this.last.token && this.nowMs < this.last.atMs + COMPANY_MS) this.companyMs = this.nowMs;
+    this.last = { token, atMs: this.nowMs };
     const used = this.using.get(token) ?? { requests: 0, bytes: 0, heldBack: false };
     if (used.requests === 0) this.using.set(token, used);
     used.requests += 1;
@@ -69,33 +86,58 @@ export class FairShares {
 
   /** May a command of the token that waits be proposed now? */
   readonly hasRoom = (token: TokenId): boolean => {
-    const shares = Number.isFinite(this.quickestTicks) ? 1 + this.quickestTicks : 1;
-    if (!this.areOn || this.underWay.of(token) < SHARE * shares) return true;
+    const shares = Number.isFinite(this.quickestMs) ? 1 + Math.floor(this.quickestMs / SLOW_MS) : 1;
+    const hasRoom = this.underWay.of(token) < SHARE * shares && !this.restingUntilMs.has(token);
+    return !this.areOn || hasRoom || this.holdBack(token);
+  };
+
+  /** May a read of the token be answered in this turn? */
+  readonly mayRead = (token: TokenId): boolean => this.read.of(token) < READ_SHARE || this.holdBack(token);
+
+  /** A read was answered with about so many bytes. */
+  onRead(token: TokenId, bytes: number): void {
+    if (!this.areOn || token === NO_TOKEN || token === OWN_TOKEN) return;
+    this.read.add(token, COMMAND_COST + bytes);
+  }
+
+  onNextTurn(): void {
+    this.read = new Holdings();
+  }
+
+  private holdBack(token: TokenId): false {
     const used = this.using.get(token);
     if (used !== undefined) used.heldBack = true;
     return false;
-  };
+  }
 
-  onProposed(pending: Pending, bytes: number): void {
+  onProposed(pending: Pending, command: Uint8Array): void {
     if (!this.areOn || pending.token === NO_TOKEN || pending.token === OWN_TOKEN) return;
-    const cost = Math.min(SHARE, bytes + COMMAND_COST);
+    const operations = command.length < FEW_OPERATIONS_BYTES ? 1 : operationsOf(command).length;
+    const cost = Math.min(SHARE, command.length + operations * COMMAND_COST);
     this.costs.set(pending, cost);
     this.underWay.add(pending.token, cost);
   }
 
-  /** The commands of a slot are no longer under way. */
-  onEnded(requests: readonly (Pending | null)[]): void {
+  /**
+   * The commands of a slot are no longer under way.
+   * @param waiting the bytes that tokens have in the batcher
+   * @param proposedMs by exactMs, if the slot was chosen and applied
+   */
+  onEnded(requests: readonly (Pending | null)[], waiting: Holdings, proposedMs?: number): void {
+    const tookMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
+    if (proposedMs !== undefined) this.quickestMs = Math.min(this.quickestMs, tookMs);
     if (this.costs.size === 0) return;
+    const lateMs = this.nowMs < this.companyMs + WINDOW_MS ? tookMs - this.quickestMs : 0;
+    const untilMs = this.nowMs + Math.min(REST_MS_MAX, REST_FACTOR * lateMs);
     for (const pending of requests) {
       if (pending === null) continue;
-      this.underWay.add(pending.token, -(this.costs.get(pending) ?? 0));
+      const cost = this.costs.get(pending) ?? 0;
+      // Smaller commands are bounded well enough by the share, and a lone large one is no flood.
+      if (cost === SHARE && lateMs > SLOW_MS && waiting.of(pending.token) >= FEW_OPERATIONS_BYTES)
+        this.restingUntilMs.set(pending.token, untilMs);
+      this.underWay.add(pending.token, -cost);
       this.costs.delete(pending);
     }
-  }
-
-  /** A slot that was proposed at this tick is chosen and applied. */
-  onApplied(proposedTick: number): void {
-    this.quickestTicks = Math.min(this.quickestTicks, this.nowTick - proposedTick);
   }
 
   /** The tokens that cost most, the first first. Those without a name are left out. */

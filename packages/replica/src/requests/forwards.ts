@@ -5,15 +5,43 @@
  * stations of such a request: the leader takes it once, and its answer waits for this replica's state.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
-import { NO_TOKEN, type Request, sentIdOf, TOKENS_LEVEL } from '@kvd/protocol';
+import {
+  Holdings,
+  NO_TOKEN,
+  type Request,
+  requestBytesHint,
+  type Response,
+  responseBytesHint,
+  sentIdOf,
+  type TokenId,
+  TOKENS_LEVEL,
+} from '@kvd/protocol';
+import type { FairShares } from './fair-shares.js';
 import type { Pending } from './pending.js';
+import { TurnQueue } from './turns.js';
 import type { Ground } from '../ground.js';
 
 /** The leader gets this many election time-outs to answer before a request is sent again. */
 const RESEND_ELECTIONS = 4;
+/**
+ * All tokens share the connection to the leader. While several ask, each has about this many bytes on it: its requests,
+ * and for each read an answer like its last one.
+ */
+const LINE_SHARE = 1.5 * 1024 * 1024;
+
+interface Sent {
+  readonly pending: Pending;
+  readonly to: ReplicaId;
+  /** What it counts on the line. */
+  bytes: number;
+}
 
 export class Forwards {
-  private readonly sent = new Map<number, { readonly pending: Pending; readonly to: ReplicaId }>();
+  private readonly sent = new Map<number, Sent>();
+  private readonly onLine = new Holdings();
+  private readonly answerBytes = new Map<TokenId, number>();
+  /** Requests whose token has had no room on the line. */
+  private readonly waiting = new TurnQueue<Pending>();
   private readonly resendTicks: number;
 
   constructor(
@@ -23,8 +51,30 @@ export class Forwards {
      * connection, and that must not be taken for an answer to a new one.
      */
     public nextId: number,
+    private readonly shares: Pick<FairShares, 'areOn'>,
   ) {
     this.resendTicks = replica.ticks(replica.options.electionTimeoutMs) * RESEND_ELECTIONS;
+  }
+
+  /** Keeps the request for takeNext(), if its token has no room on the line. Returns false if it may go now. */
+  holdsBack(pending: Pending): boolean {
+    if (mayLastLong(pending.request) || this.hasRoom(pending.token)) return false;
+    this.waiting.add(pending.token, pending);
+    return true;
+  }
+
+  /** A request that was held back, and has room now. */
+  takeNext(): Pending | undefined {
+    return this.waiting.passOver(this.hasRoom) ? this.waiting.take() : undefined;
+  }
+
+  private readonly hasRoom = (token: TokenId): boolean =>
+    !this.shares.areOn || this.onLine.of(token) < LINE_SHARE;
+
+  private bytesOf({ token, request }: Pending): number {
+    if (!this.shares.areOn || token === NO_TOKEN || mayLastLong(request)) return 0;
+    const answerBytes = request.type === 'mutate' ? 0 : (this.answerBytes.get(token) ?? 0);
+    return requestBytesHint(request) + answerBytes;
   }
 
   /**
@@ -39,7 +89,9 @@ export class Forwards {
     pending.attempts += 1;
     pending.forwardId = forwardId;
     pending.sentTick = nowTick;
-    this.sent.set(forwardId, { pending, to });
+    const bytes = this.bytesOf(pending);
+    if (bytes > 0) this.onLine.add(pending.token, bytes);
+    this.sent.set(forwardId, { pending, to, bytes });
     return true;
   }
 
@@ -53,18 +105,25 @@ export class Forwards {
   }
 
   /** The request that an answer is for; null: nobody waits for it. */
-  take(from: ReplicaId, forwardId: number): Pending | null {
+  take(from: ReplicaId, forwardId: number, response: Response): Pending | null {
     const forward = this.sent.get(forwardId);
     if (forward?.to !== from) return null;
-    this.forget(forward.pending);
-    return forward.pending;
+    const { pending, bytes } = forward;
+    this.forget(pending);
+    if (!this.shares.areOn && this.answerBytes.size > 0) this.answerBytes.clear();
+    if (bytes > 0 && pending.request.type !== 'mutate')
+      this.answerBytes.set(pending.token, responseBytesHint(response));
+    return pending;
   }
 
   /** The requests that the replica will perhaps never answer, to be sent again. */
   takeLost(to: ReplicaId): Pending[] {
     const lost: Pending[] = [];
-    for (const forward of this.sent.values())
-      if (forward.to === to && forward.pending.retrySafe) lost.push(this.lose(forward.pending));
+    for (const forward of this.sent.values()) {
+      if (forward.to !== to) continue;
+      this.takeOffLine(forward);
+      if (forward.pending.retrySafe) lost.push(this.lose(forward.pending));
+    }
     return lost;
   }
 
@@ -80,8 +139,15 @@ export class Forwards {
   }
 
   forget(pending: Pending): void {
+    this.takeOffLine(this.sent.get(pending.forwardId));
     this.sent.delete(pending.forwardId);
     pending.forwardId = 0;
+  }
+
+  private takeOffLine(forward: Sent | undefined): void {
+    if (forward === undefined || forward.bytes === 0) return;
+    this.onLine.add(forward.pending.token, -forward.bytes);
+    forward.bytes = 0;
   }
 
   private lose(pending: Pending): Pending {
@@ -91,9 +157,13 @@ export class Forwards {
   }
 
   clear(): void {
-    this.sent.clear();
+    for (const { pending } of this.sent.values()) this.forget(pending);
+    this.waiting.takeAll();
   }
 }
+
+/** The leader may keep these for a long time, while nothing of them is on the line. */
+const mayLastLong = ({ type }: Request): boolean => type === 'jobs' || type === 'members';
 
 /** A replica numbers its forwards one by one, so a repeated one is among the last of them. */
 const REMEMBERED = 1024;

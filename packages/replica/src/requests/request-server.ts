@@ -66,6 +66,7 @@ export class RequestServer {
   private readonly preparations = new Turns(1);
   /** Requests that wait for a leader. */
   private held: Pending[] = [];
+  private waitsForTurn = false;
   private readonly node: PaxosNode;
   private readonly state: StateMachine;
   readonly tickMs: number;
@@ -84,18 +85,22 @@ export class RequestServer {
     this.state = replica.ports.state;
     this.tickMs = tickMs;
     this.limits = new TokenLimits(this.outstanding, () => this.state.rights, tickMs);
-    this.shares = new FairShares(tickMs);
+    this.shares = new FairShares(tickMs, () => replica.steps.nowMs());
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
     this.batcher = new Batcher(limits, replica.clock, this.shares);
-    this.reader = new StateReader(this.state, {
-      isReadable: (slot) =>
-        (replica.serving.refusal ?? replica.serving.staleRefusal) === null &&
-        this.state.appliedThrough >= slot,
-      retry: (pending, why) => this.retry(pending, why),
-      onFailure: (error) => replica.keeper.onReadFailure(error),
-    });
+    this.reader = new StateReader(
+      this.state,
+      {
+        isReadable: (slot) =>
+          (replica.serving.refusal ?? replica.serving.staleRefusal) === null &&
+          this.state.appliedThrough >= slot,
+        retry: (pending, why) => this.retry(pending, why),
+        onFailure: (error) => replica.keeper.onReadFailure(error),
+      },
+      this.shares,
+    );
     this.jobDesk = new JobDesk(this.state, (pending) => this.readStale(pending));
-    this.forwards = new Forwards(replica, firstForwardId);
+    this.forwards = new Forwards(replica, firstForwardId, this.shares);
     this.told = new ToldAnswers((slot) => replica.serving.isApplied(slot));
   }
 
@@ -123,6 +128,7 @@ export class RequestServer {
       this.nowTick === 0 ? Number.NaN : this.wallMs,
     );
     this.requests.push(pending);
+    this.shares.onRequest(pending);
     if (request.type === 'mutate') pending.arrivedMs = steps.nowMs();
     if (steps.isOn) steps.onRequest(pending);
     this.route(pending);
@@ -143,14 +149,18 @@ export class RequestServer {
     else if (this.node.isLeading) this.lead(pending);
     else if (pending.forwarded)
       pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} does not lead`);
-    else if (!this.forwards.send(pending, this.node.leader, pending.attempt(this), this.nowTick))
+    else this.forward(pending);
+  }
+
+  private forward(pending: Pending): void {
+    if (this.forwards.holdsBack(pending)) return;
+    if (!this.forwards.send(pending, this.node.leader, pending.attempt(this), this.nowTick))
       this.held.push(pending);
   }
 
   /** Takes a mutation or a linearizable read as the leader. */
   private lead(pending: Pending): void {
     pending.attempts += 1;
-    this.shares.onRequest(pending);
     const { request } = pending;
     if (request.type === 'members' && pending.changes && !this.mayBeGuarded)
       this.replica.membership.ask(pending, request);
@@ -258,6 +268,7 @@ export class RequestServer {
 
   /** Gives the core the commands and reads that have gathered and may go. */
   submit(): void {
+    for (let next = this.forwards.takeNext(); next; next = this.forwards.takeNext()) this.route(next);
     const token = this.stateQueue.takeToken(this.node.claimedThrough);
     if (token !== null) this.node.step({ type: 'read', token });
     this.proposeBatches();
@@ -311,9 +322,22 @@ export class RequestServer {
 
   /** Answers the requests whose slot is applied. */
   pump(): void {
-    this.stateQueue.pump(this.state.appliedThrough, this.serve);
+    const isThrough = this.stateQueue.pump(this.state.appliedThrough, this.serve, this.shares.mayRead);
+    if (isThrough) this.shares.onNextTurn();
+    else this.pumpInNextTurn();
     this.told.pump();
     this.jobDesk.onApplied();
+  }
+
+  /** Requests of others come in meanwhile. */
+  private pumpInNextTurn(): void {
+    if (this.waitsForTurn) return;
+    this.waitsForTurn = true;
+    this.replica.ports.endOfTurn(() => {
+      this.waitsForTurn = false;
+      this.shares.onNextTurn();
+      this.replica.loop.drain();
+    });
   }
 
   onStateDistrusted(): void {
@@ -339,7 +363,7 @@ export class RequestServer {
 
   /** @param appliedThrough the slot that the answer depends on; 0: a leader of an older release does not say */
   onForwardReply(from: ReplicaId, forwardId: number, response: Response, appliedThrough: Slot): void {
-    const pending = this.forwards.take(from, forwardId);
+    const pending = this.forwards.take(from, forwardId, response);
     if (pending === null) return;
     const code = response.type === 'error' ? response.code : null;
     const isLost = code === 'KVD_OUTCOME_UNKNOWN';

@@ -4,6 +4,7 @@
  * (S7). Those that arrive in one turn share one token.
  */
 import type { ConfirmedRead, Slot } from '@kvd/paxos';
+import type { TokenId } from '@kvd/protocol';
 import type { Pending } from './pending.js';
 
 interface Group {
@@ -71,16 +72,30 @@ export class StateQueue {
 
   /**
    * Calls `serve` for each request whose slot is applied. What was acknowledged before it came in is at or below `slot`,
-   * and what came in later is above.
+   * and what came in later is above. Returns false if some have to wait only because their token may not go on.
    */
-  pump(appliedThrough: Slot, serve: (pending: Pending, slot: Slot) => void): void {
-    if (this.confirmed.length === 0) return;
+  pump(
+    appliedThrough: Slot,
+    serve: (pending: Pending, slot: Slot) => void,
+    mayGoOn: (token: TokenId) => boolean = () => true,
+  ): boolean {
+    if (this.confirmed.length === 0) return true;
     const rest: ConfirmedGroup[] = [];
+    let isThrough = true;
     for (const group of this.confirmed) {
-      if (group.slot > appliedThrough) rest.push(group);
-      else for (const pending of group.requests) serve(pending, Math.min(group.slot, group.claimedThrough));
+      if (group.slot > appliedThrough) {
+        rest.push(group);
+        continue;
+      }
+      const requests: Pending[] = [];
+      for (const pending of group.requests)
+        if (mayGoOn(pending.token)) serve(pending, Math.min(group.slot, group.claimedThrough));
+        else requests.push(pending);
+      if (requests.length > 0) rest.push({ ...group, requests });
+      isThrough &&= requests.length === 0;
     }
     this.confirmed = rest;
+    return isThrough;
   }
 }
 

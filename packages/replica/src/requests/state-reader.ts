@@ -11,6 +11,7 @@ import {
   type Revision,
 } from '@kvd/protocol';
 import type { Moment, StateMachine } from '../ports.js';
+import type { FairShares } from './fair-shares.js';
 import type { Pending } from './pending.js';
 import { Turns } from './turns.js';
 
@@ -26,6 +27,8 @@ const NO_RESPONSE = errorResponse('KVD_STORAGE', '');
 
 /** Reads of many keys, or of the past, that are under way at once. */
 const LONG_READS_MAX = 8;
+/** Those of one token, while others ask. */
+const SHARED_READS_MAX = 2;
 
 export interface StateReaderHost {
   /** Can the state be read, and has it applied the slot? */
@@ -37,11 +40,14 @@ export interface StateReaderHost {
 
 export class StateReader {
   private readonly revisions = new RevisionsBySlot();
-  private readonly turns = new Turns(LONG_READS_MAX);
+  private readonly turns = new Turns(LONG_READS_MAX, () =>
+    this.shares.areOn ? SHARED_READS_MAX : LONG_READS_MAX,
+  );
 
   constructor(
     private readonly state: StateMachine,
     private readonly host: StateReaderHost,
+    private readonly shares: FairShares,
   ) {}
 
   onApplied(slot: Slot): void {
@@ -56,9 +62,12 @@ export class StateReader {
   read(pending: Pending, request: StateRequest, slot: Slot, now: Moment): void {
     const { state } = this;
     switch (request.type) {
-      case 'get':
+      case 'get': {
         if (request.revision !== 0) return this.readLong(pending, request, slot, now);
-        return pending.reply({ type: 'entry', entry: state.get(request.key), revision: state.revision });
+        const entry = state.get(request.key);
+        this.shares.onRead(pending.token, entry?.value.length ?? 0);
+        return pending.reply({ type: 'entry', entry, revision: state.revision });
+      }
       case 'leases':
         return pending.reply(state.leases(request));
       case 'journals':

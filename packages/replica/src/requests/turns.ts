@@ -3,7 +3,7 @@
  *
  * Why it matters: a thousand scans at once would take the memory and the time of everybody else.
  */
-import { Fifo, type TokenId } from '@kvd/protocol';
+import { Fifo, Holdings, type TokenId } from '@kvd/protocol';
 import type { Pending } from './pending.js';
 
 /** Has to call `release` once, when it is through with the state. */
@@ -14,7 +14,15 @@ export class Turns {
   private isStarting = false;
   private readonly waiting = new TurnQueue<{ readonly pending: Pending; readonly work: Work }>();
 
-  constructor(private readonly max: number) {}
+  private readonly runningOf = new Holdings();
+
+  /** @param ownMax how many of them one token may have now */
+  constructor(
+    private readonly max: number,
+    private readonly ownMax = (): number => max,
+  ) {}
+
+  private readonly hasRoom = (token: TokenId): boolean => this.runningOf.of(token) < this.ownMax();
 
   /** Does the work now or later, and not at all if the request has ended by then. */
   run(pending: Pending, work: Work): void {
@@ -26,12 +34,15 @@ export class Turns {
     // Work may be done at once. Then the loop below goes on.
     if (this.isStarting) return;
     this.isStarting = true;
-    while (this.running < this.max && this.waiting.size > 0) {
+    while (this.running < this.max && this.waiting.passOver(this.hasRoom)) {
       const turn = this.waiting.take();
       if (turn === undefined || turn.pending.answered) continue;
+      const { token } = turn.pending;
       this.running += 1;
+      this.runningOf.add(token, 1);
       turn.work(() => {
         this.running -= 1;
+        this.runningOf.add(token, -1);
         this.next();
       });
     }
