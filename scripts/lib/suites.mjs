@@ -9,6 +9,9 @@ export const LONG = {
   'test/cluster': 'all drills, and what must be done in time',
   'test/processes':
     'crashes, disks, backups, upgrades, members, kvctl, and the pages of the manual, on real processes',
+  'test/leaders.test.ts': 'the work of a leader when another one takes over',
+  'packages/embed/test/replica.test.ts': 'replicas inside programs that are killed',
+  'packages/kvctl/test/archive.test.ts': 'an archive that is killed under load',
   'packages/etcd/test/clients.test.ts': "programs on etcd's clients, while leaders are killed",
   'packages/checker/test/transactions.test.ts': 'histories of transactions, drawn at random',
   'packages/kvctl/test/options.test.ts': 'every option of every command',
@@ -21,10 +24,7 @@ export const LONG = {
 /** Of the folders above. With them each promise is tried once on real processes. */
 const SHORT = [
   'test/processes/clients-through-faults.test.ts',
-  'test/processes/joining.test.ts',
   'test/processes/large-requests.test.ts',
-  'test/processes/lock-program.test.ts',
-  'test/processes/package.test.ts',
   'test/processes/promises.test.ts',
   'packages/store/test/directory/memory-disk.test.ts',
   'packages/store/test/recover/judge.test.ts',
