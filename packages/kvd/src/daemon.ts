@@ -79,7 +79,7 @@ import { ReadLog } from './rights/read-log.js';
 import { type DataDirectory, openDataDirectory } from './storage/data-directory.js';
 import { DirectoryNotes } from './storage/directory-notes.js';
 import { DiskRoom } from './storage/disk-room.js';
-import { ObservedLog, observeState, type StorageObserver } from './storage/observed-storage.js';
+import { ObservedLog, stateListener, type StorageObserver } from './storage/observed-storage.js';
 import { SlowLog } from './storage/slow-log.js';
 import { freeBytes, StorageGuard } from './storage/storage-guard.js';
 import { TableWatch } from './storage/table-watch.js';
@@ -509,7 +509,7 @@ class RunningDaemon implements Daemon {
     };
     return new Replica(replicaOptions(options, this.#directory), {
       log: new ObservedLog(this.#slowLog ?? opened.log, observer),
-      state: observeState(opened.state, observer),
+      state: opened.state,
       transport: this.#mesh,
       trace: this.#trace,
       recorder: this.#recorder,
@@ -520,6 +520,7 @@ class RunningDaemon implements Daemon {
         onChange: () => this.#onChange(),
         onCluster: (clusterId) => this.#notes.setCluster(clusterId),
         onOwnerMessage: (from, topic, body) => this.#onOwnerMessage(from, topic, body),
+        onStateWork: stateListener(observer),
         onStateRebuilt: (reason) => this.#onStateRebuilt(reason),
         onFailure: (failure) => {
           if (failure.kind === 'state') this.#stateLackedRoom = this.#room.lastBytes !== null;

@@ -199,6 +199,8 @@ export interface ReplicaListeners {
   readonly onCluster?: (clusterId: ClusterId) => void;
   /** The log or the state failed, or the directory was rolled back. */
   readonly onFailure?: (failure: ReplicaFailure) => void;
+  /** The state begins to be flushed, or read anew. Returns what is called at the end of that. */
+  readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
   /** A state that could not be believed, for this reason, was replaced by that of a peer. */
   readonly onStateRebuilt?: (reason: string) => void;
   /** Called when the owner of a peer sent this with tellOwner(). `body` is a view on the received frame. */

@@ -3,7 +3,7 @@
  */
 import { performance } from 'node:perf_hooks';
 import type { Persist, RecoveredLog } from '@kvd/paxos';
-import type { Done, LogStore, StateMachine } from '@kvd/replica';
+import type { Done, LogStore, ReplicaListeners } from '@kvd/replica';
 
 export type StorePart = 'log' | 'state';
 
@@ -55,27 +55,15 @@ export class ObservedLog implements LogStore {
   }
 }
 
-/**
- * Makes the state report its flushes and failures. Changes the object itself instead of wrapping it, because
- * every read goes through it.
- */
-export function observeState(state: StateMachine, observer: StorageObserver): StateMachine {
-  const writeFrozen = state.writeFrozen.bind(state);
-  const reload = state.reload.bind(state);
-  state.writeFrozen = (done) => {
+/** The listener by which a replica tells of the work on its state. */
+export function stateListener(observer: StorageObserver): NonNullable<ReplicaListeners['onStateWork']> {
+  return (work) => {
     const began = performance.now();
-    writeFrozen((error) => {
-      if (error === null) observer.stateFlushed(secondsSince(began));
-      else observer.failed('state', error);
-      done(error);
-    });
-  };
-  state.reload = (done) =>
-    reload((error) => {
+    return (error) => {
       if (error !== null) observer.failed('state', error);
-      done(error);
-    });
-  return state;
+      else if (work === 'flush') observer.stateFlushed(secondsSince(began));
+    };
+  };
 }
 
 function secondsSince(began: number): number {

@@ -20,6 +20,8 @@ export interface ApplierHandler {
   onStateFailure(error: Error): void;
   /** A flush waits for the log's chosenThrough, which has to be written. */
   wantChosenThrough(): void;
+  /** The write of a flush begins. Returns what is called at its end. */
+  onFlush?(): ((error: Error | null) => void) | undefined;
 }
 
 /** The most chosen entries that wait in memory to be applied. Later ones are read from the log. */
@@ -219,7 +221,9 @@ export class Applier {
     }
     flushing.writing = true;
     this.writing = true;
+    const ended = this.handler.onFlush?.();
     this.state.writeFrozen((error) => {
+      ended?.(error);
       this.writing = false;
       if (life !== this.life) return;
       this.flushing = null;

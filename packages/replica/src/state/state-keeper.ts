@@ -90,6 +90,7 @@ export class StateKeeper {
       },
       onStateFailure: (error) => this.onFailure(error),
       wantChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+      onFlush: () => ports.listeners?.onStateWork?.('flush'),
     };
     this.applier = new Applier(state, log, driver, options.tickMs, handler, options.flushMs);
     this.sender = new SnapshotSender(state, patience, send, (error) => this.onSnapshotUnreadable(error));
@@ -282,7 +283,7 @@ export class StateKeeper {
    * by this state.
    */
   restoreLearner(recovered: () => RecoveredLog, done: () => void): void {
-    this.ports.state.reload((error) => {
+    this.readAnew((error) => {
       this.isLearnerDown = false;
       done();
       if (error) this.onFailure(error);
@@ -356,10 +357,18 @@ export class StateKeeper {
     else this.trust.onNoSnapshot(false);
   }
 
+  private readAnew(done: (error: Error | null) => void): void {
+    const ended = this.ports.listeners?.onStateWork?.('reload');
+    this.ports.state.reload((error) => {
+      ended?.(error);
+      done(error);
+    });
+  }
+
   private reload(): void {
     this.trust.onReloadBegun();
     this.sender.closeAll();
-    this.ports.state.reload((error) => {
+    this.readAnew((error) => {
       // The state is read once more when the learner is restored.
       if (this.isLearnerDown) return this.trust.onReloadInterrupted();
       const isBelieved = this.trust.onReloaded(this.anyPeer() !== null);
