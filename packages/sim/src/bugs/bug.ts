@@ -86,14 +86,16 @@ export interface ModelInside {
     store(): void;
     forget(session: object, sequence: number): void;
   };
+  readonly once: Pick<ModelInside, 'sessions'> & {
+    mutateOnce(command: TxnCommand, ...rest: unknown[]): CommandResult;
+    outcome(session: number, sequence: number, ...rest: unknown[]): CommandResult;
+  };
   isOvertaken(): boolean;
   levelAt(): number;
   compactRevisionOf(range: { readonly from: string }): number;
   expireLease(...args: unknown[]): void;
   grantLease(command: { readonly id?: bigint }, ...rest: unknown[]): CommandResult;
-  mutateOnce(command: TxnCommand, ...rest: unknown[]): CommandResult;
   txn(command: TxnCommand, ...rest: unknown[]): CommandResult;
-  outcome(session: number, sequence: number, ...rest: unknown[]): CommandResult;
   live(...args: unknown[]): (range: object) => Keys | CommandResult;
   commit(
     changes: readonly ({ readonly key: string; readonly after: unknown } | Keys)[],

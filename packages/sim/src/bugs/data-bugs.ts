@@ -7,9 +7,10 @@ import { type Bug, inClass, insideOf, type ModelInside, modelOf, type StateInsid
 
 /** The scenario that shows most of these bugs. */
 const scenario = 'data-model';
+const onceOf = (state: KvState): ModelInside['once'] => modelOf(state).once;
 const EPOCH_MS = 1_700_000_000_000;
 
-function forget({ sessions }: ModelInside, id: number, sequence: number): void {
+function forget({ sessions }: ModelInside['once'], id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
   if (session !== undefined) sessions.forget(session, sequence);
 }
@@ -156,9 +157,9 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'txn-not-kept',
     title: 'the result of a transaction is not kept, so a retry does it again',
     scenario,
-    ...inClass(modelOf, 'mutateOnce', (mutateOnce, model) => (command, ...rest) => {
+    ...inClass(onceOf, 'mutateOnce', (mutateOnce, once) => (command, ...rest) => {
       const result = mutateOnce(command, ...rest);
-      if (command.type === 'txn') forget(model, command.origin.session, command.origin.sequence);
+      if (command.type === 'txn') forget(once, command.origin.session, command.origin.sequence);
       return result;
     }),
   },
@@ -167,9 +168,9 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'an operation that is reported as never done is not fenced',
     scenario,
     seed: 35,
-    ...inClass(modelOf, 'outcome', (outcome, model) => (session, sequence, ...rest) => {
+    ...inClass(onceOf, 'outcome', (outcome, once) => (session, sequence, ...rest) => {
       const result = outcome(session, sequence, ...rest);
-      if (result.type === 'outcome' && result.outcome.status === 'never') forget(model, session, sequence);
+      if (result.type === 'outcome' && result.outcome.status === 'never') forget(once, session, sequence);
       return result;
     }),
   },

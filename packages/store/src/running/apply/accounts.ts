@@ -22,9 +22,8 @@ import {
 } from '@kvd/protocol';
 import { decodeRecord } from '../../bytes/sealed.js';
 import { isOfWork } from '../queues/job-changes.js';
-import { accountOf, type KvRecord, valueLengthOf } from '../state/kv-record.js';
+import { type Change, accountOf, type KvRecord, valueLengthOf } from '../state/kv-record.js';
 import { errorResult, type Failure } from './batches.js';
-import type { Change } from './key-space.js';
 import { Victims } from './victims.js';
 
 const ACCOUNT = record('account', {

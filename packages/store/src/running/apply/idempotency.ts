@@ -152,7 +152,7 @@ export class IdempotencyTable extends Table {
   }
 }
 
-/** The owner that a token's own key begins with; empty: there is none. (StateModel, ownKey) */
+/** The owner that a token's own key begins with; empty: there is none. (ExactlyOnce, ownKey) */
 function ownerIn(text: string): string {
   const end = text.indexOf('\0');
   return end > 0 && end <= OWNER_BYTES_MAX ? Buffer.from(text.slice(0, end), 'latin1').toString('utf8') : '';

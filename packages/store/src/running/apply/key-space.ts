@@ -13,6 +13,7 @@ import { HistoryMeter } from '../history/history-meter.js';
 import { EVENT_BYTES, type StoredEvent } from '../history/history-records.js';
 import { EventList } from '../history/revision-log.js';
 import {
+  type Change,
   checkRecord,
   entryOf,
   hashA,
@@ -32,14 +33,6 @@ import type { Accounts } from './accounts.js';
 import type { LoadedRange } from './delete-ranges.js';
 import type { LeaseState, LeaseTable } from './leases.js';
 import { Victims } from './victims.js';
-
-/** A change of one key. `after` is null if the key is deleted. */
-export interface Change {
-  /** The key as text. */
-  readonly key: string;
-  readonly before: KvRecord | null;
-  readonly after: KvRecord | null;
-}
 
 const NO_LEASE = { id: 0 };
 const TOGETHER_KEYS = 256;

@@ -1,5 +1,5 @@
 /**
- * What commands do to the state, exactly once (PROTOCOL, "Exactly once"). The result depends on the log
+ * What commands do to the state; exactly-once.ts sees to it that each does so once. The result depends on the log
  * alone: this class has no clock but cluster time, and reads nothing but the state. It never writes to the
  * disk.
  */
@@ -47,7 +47,7 @@ import type { QueueIndex } from '../queues/queue-index.js';
 import { asText, QUEUES, type QueueTable } from '../queues/queue-table.js';
 import { addConfiguration, levelAt, trimConfigurations } from '../state/configurations.js';
 import type { TextRange } from '../state/key-range.js';
-import { leaseName } from '../state/kv-record.js';
+import { type Change, leaseName } from '../state/kv-record.js';
 import type { KvStateOptions } from '../state/kv-state-options.js';
 import type { LoadedState, Tables } from '../state/state-loader.js';
 import { type Retention, type StateHead, stateKey } from '../state/state-records.js';
@@ -63,10 +63,11 @@ import {
   plainOf,
 } from './batches.js';
 import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
+import { type Call, ExactlyOnce, mayChange, type Mutation } from './exactly-once.js';
 import type { IdempotencyTable } from './idempotency.js';
 import { type JournalTable, NewNumbers, numberIn, TOO_MANY_JOURNALS } from './journals.js';
 import { RightsJudge } from './judge.js';
-import { type Change, KeySpace } from './key-space.js';
+import { KeySpace } from './key-space.js';
 import type { LeaseTable } from './leases.js';
 import type { RightsTable } from './rights.js';
 import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
@@ -83,36 +84,7 @@ const NO_KEY = new Uint8Array(0);
  * leader does not propose such a command.
  */
 const LEVEL_TOO_LOW = errorResult('KVD_LEVEL_TOO_LOW', 'not every member understands this command');
-/**
- * Stored in place of a result after a client asked what became of an operation that was never applied. No
- * command returns this error by itself. The text is part of the content hash, so it must never change.
- */
-const FENCED = errorResult(
-  'KVD_FENCED',
-  'it was asked what became of this, when nothing had: now nothing will',
-);
-
-type Mutation = Extract<Command, { readonly origin: Origin }>;
 type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
-
-/** The circumstances in which a command runs. */
-interface Call {
-  /** A number for the slot and the place in its batch. */
-  readonly position: number;
-  readonly wallMs: number;
-  readonly ranges: PreparedRanges;
-  readonly inSlot: SlotTally;
-  readonly idempotencyKey: Uint8Array;
-  /** The name of the token that asks; empty: it came without one. */
-  readonly asker: string;
-  readonly isAdmin: boolean;
-  /** The token for which the keys count that are written; null: none. */
-  readonly writer: Asker | null;
-  /** The owner of the token that asks, to judge whether it may take more. */
-  readonly taker: Taker;
-  readonly principal: string;
-  readonly reason: string;
-}
 
 export class StateModel {
   readonly generation: number;
@@ -126,6 +98,7 @@ export class StateModel {
   readonly journals: JournalTable;
   readonly queues: QueueTable;
   readonly judge: RightsJudge;
+  readonly once: ExactlyOnce;
   private readonly dealer: Dealer;
   appliedThrough: Slot;
   clusterMs: ClusterMs;
@@ -159,6 +132,11 @@ export class StateModel {
     this.rights = rights;
     this.journals = journals;
     this.judge = new RightsJudge(rights, sessions, leases);
+    this.once = new ExactlyOnce(tables, {
+      nowMs: () => this.clusterMs,
+      run: (decoded, call) => this.run(decoded, call),
+      mutate: (command, call, session) => this.mutate(command, call, session),
+    });
     this.space = new KeySpace(store, head, leases, rights.accounts, options);
     this.queues = queues;
     this.dealer = new Dealer(this.space, journals, queues);
@@ -375,26 +353,6 @@ export class StateModel {
     if (this.programsCompactRevision > 0) this.runningHash.mix(this.programsCompactRevision);
   }
 
-  /**
-   * True if the command was applied before, or never will be: its answer does not depend on keys. `owner` is
-   * that of its token.
-   */
-  isAnswered(decoded: Decoded, owner: string): boolean {
-    if (decoded.type === 'error') return true;
-    if (decoded.type === 'keyed') {
-      const key = this.ownKey(decoded.idempotencyKey, owner);
-      return this.idempotency.resultOf(key) !== undefined || this.isAnswered(decoded.inner, owner);
-    }
-    const { command } = decoded;
-    if (!('origin' in command) || command.origin.session === 0) return false;
-    const session = this.sessions.get(command.origin.session);
-    return (
-      session === undefined ||
-      command.origin.sequence < session.lowest ||
-      session.results.has(command.origin.sequence)
-    );
-  }
-
   /** The error that the command would get now because of its ranges; null if there is none. */
   refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
     const command = plainOf(decoded);
@@ -412,7 +370,7 @@ export class StateModel {
       case 'error':
         return decoded.result;
       case 'keyed':
-        return this.runKeyed(decoded, call);
+        return this.once.runKeyed(decoded, call);
       case 'plain': {
         const { reason } = decoded;
         // What a token proves counts, and not what the client says.
@@ -425,63 +383,14 @@ export class StateModel {
     }
   }
 
-  private runKeyed(
-    { idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>,
-    call: Call,
-  ): CommandResult {
-    // The answer would be kept under the key, could be asked about again, and so on without end.
-    if (inner.type === 'plain' && ASKS.has(inner.command.type))
-      return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
-    const key = this.ownKey(idempotencyKey, call.taker.owner);
-    const known = this.idempotency.find(key, bytes);
-    if (known === 'conflict') {
-      return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
-    }
-    if (known !== undefined) return known;
-    if (!this.idempotency.mayKeep(call.taker)) return TOO_MANY_KEYS;
-    const result = this.run(inner, { ...call, idempotencyKey });
-    // A session keeps the results of its own commands, so nothing is lost if there is no room here.
-    const isSurplus =
-      isNumbered(inner) && !this.idempotency.mayKeepLarge(call.taker) && largeBytesOf(result) > 0;
-    if (result.type !== 'error' && !isSurplus) this.idempotency.keep(key, bytes, result, this.clusterMs);
-    return result;
-  }
-
-  /**
-   * An idempotency key as the table has it. While rights are on, each token has keys of its own, so nobody gets
-   * another's result. A request from before may be repeated, and must not be done twice.
-   */
-  private ownKey(key: Uint8Array, owner: string): Uint8Array {
-    if (owner === '') return key;
-    const own = Buffer.concat([Buffer.from(`${owner}\0`), key]);
-    if (this.idempotency.resultOf(own) !== undefined) return own;
-    if (!this.rights.enabled) return key;
-    return this.idempotency.resultOf(key) !== undefined && !this.isOfToken(key) ? key : own;
-  }
-
-  /** True if the key belongs to a token, as the table writes it. */
-  private isOfToken(key: Uint8Array): boolean {
-    const end = key.indexOf(0);
-    if (end <= 0) return false;
-    const name = nameOfOwner(Buffer.from(key.subarray(0, end)).toString('utf8'));
-    return this.rights.has(name) || this.rights.wasRevoked(name);
-  }
-
   private runPlain(command: PlainCommand, call: Call): CommandResult {
     switch (command.type) {
       case 'open-session':
-        return this.openSession(call, command.principal ?? '');
-      case 'keep-alive': {
-        const session = this.sessions.get(command.session);
-        if (session === undefined) return expired(command.session);
-        this.sessions.touch(session, this.clusterMs);
-        return DONE;
-      }
-      case 'close-session': {
-        const session = this.sessions.get(command.session);
-        if (session !== undefined) this.sessions.remove(session);
-        return DONE;
-      }
+        return this.once.openSession(call, command.principal ?? '');
+      case 'keep-alive':
+        return this.once.keepAlive(command.session);
+      case 'close-session':
+        return this.once.closeSession(command.session);
       case 'lease-keep-alive':
         return this.keepLeaseAlive(command.lease);
       case 'expire-leases':
@@ -493,45 +402,14 @@ export class StateModel {
       case 'compact-programs':
         return this.compact(command);
       case 'outcome':
-        return this.outcome(command.session, command.sequence, call);
+        return this.once.outcome(command.session, command.sequence, call);
       case 'keyed-outcome':
-        return this.keyedOutcome(command.idempotencyKey, call);
+        return this.once.keyedOutcome(command.idempotencyKey, call);
       default:
         return command.origin.session === 0
           ? this.mutate(command, call, null)
-          : this.mutateOnce(command, call);
+          : this.once.mutateOnce(command, call);
     }
-  }
-
-  private openSession({ position, taker }: Call, principal: string): CommandResult {
-    if (!this.sessions.mayOpen(taker)) return errorResult('KVD_OVERLOADED', 'too many sessions are open');
-    this.sessions.open(position, this.clusterMs, taker.owner || principal);
-    return { type: 'session', session: position };
-  }
-
-  /**
-   * Runs a command of a session once. A retry gets the stored result. Errors are not stored: they changed
-   * nothing, so a later try may succeed. (S8)
-   */
-  private mutateOnce(command: Mutation, call: Call): CommandResult {
-    const { session: id, sequence, lowestUnanswered } = command.origin;
-    const session = this.sessions.get(id);
-    if (session === undefined) return expired(id);
-    this.sessions.touch(session, this.clusterMs);
-    if (sequence < session.lowest) {
-      const message = `session ${id} has acknowledged all results below ${session.lowest}, so that of ${sequence} is gone`;
-      return errorResult('KVD_SEQUENCE_FORGOTTEN', message);
-    }
-    this.sessions.advance(session, lowestUnanswered);
-    const stored = session.results.get(sequence);
-    if (stored !== undefined) return stored;
-    if (!this.sessions.hasRoom(session, call.taker)) return noRoom(id);
-    const result = this.mutate(command, call, session);
-    // A client that revokes its own token ends this session.
-    const isOpen = this.sessions.get(id) === session;
-    if (isOpen && result.type !== 'error' && mayChange(command))
-      this.sessions.store(session, sequence, result);
-    return result;
   }
 
   private mutate(command: Mutation, call: Call, session: Session | null): CommandResult {
@@ -711,7 +589,7 @@ export class StateModel {
     if (isFailure(done)) return done;
     const { succeeded, changes, results } = done;
     const result = { type: 'txn', revision: this.revision, succeeded, results } as const;
-    if (isKept && !this.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
+    if (isKept && !this.once.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
     const refusal = this.overQuota(changes, call);
@@ -720,12 +598,6 @@ export class StateModel {
     for (const change of changes)
       if (!(change instanceof Victims) && change.after !== null) this.noteNumber(change.key, call);
     return { ...result, revision: this.commit(changes, this.note(command.origin, call, session)) };
-  }
-
-  /** Can a large result be kept, both in the session and under the idempotency key? */
-  private hasRoomForLarge({ idempotencyKey, taker }: Call, session: Session | null): boolean {
-    if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
-    return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
   }
 
   /** Looks up the ranges of one command, in order. */
@@ -786,30 +658,6 @@ export class StateModel {
     return DONE;
   }
 
-  /** What became of an operation. If it was not applied, a stored error makes sure that it never will be. */
-  private outcome(id: number, sequence: number, { taker }: Call): CommandResult {
-    const session = this.sessions.get(id);
-    if (session === undefined) return outcomeOf({ status: 'forgotten' });
-    const stored = session.results.get(sequence);
-    if (stored !== undefined) return became(stored);
-    if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
-    if (!this.sessions.hasRoom(session, taker)) return noRoom(id);
-    this.sessions.store(session, sequence, FENCED);
-    return outcomeOf({ status: 'never' });
-  }
-
-  private keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker }: Call): CommandResult {
-    const key = this.ownKey(idempotencyKey, taker.owner);
-    // The result of a key from before the tokens may be for somebody else.
-    const isFromBefore = asker !== '' && key === idempotencyKey;
-    if (this.rights.enabled && isFromBefore && !isAdmin) return FOREIGN_KEY;
-    const kept = this.idempotency.resultOf(key);
-    if (kept !== undefined) return became(kept);
-    if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
-    this.idempotency.fence(key, FENCED, this.clusterMs);
-    return outcomeOf({ status: 'never' });
-  }
-
   private note(origin: Origin, call: Call, session: Session | null): RevisionNote {
     return {
       wallMs: call.wallMs,
@@ -847,51 +695,6 @@ const NO_NOTE: RevisionNote = {
   principal: '',
   reason: '',
 };
-
-const TOO_MANY_KEYS = errorResult('KVD_OVERLOADED', 'too many Idempotency-Keys are in use');
-
-const FOREIGN_KEY = errorResult(
-  'KVD_FORBIDDEN',
-  'this Idempotency-Key is from before the rights: an admin may ask about it, or repeat the request with it',
-);
-
-const ASKS: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
-
-/** True if the command may change something in some state. Its result is then stored for a retry. */
-function mayChange(command: Mutation): boolean {
-  if (command.type !== 'txn') return true;
-  return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
-}
-
-/** True if the command has a sequence number in a session. */
-function isNumbered(decoded: Decoded): boolean {
-  return decoded.type === 'plain' && 'origin' in decoded.command && decoded.command.origin.session > 0;
-}
-
-type Outcome = Extract<CommandResult, { type: 'outcome' }>['outcome'];
-
-function outcomeOf(outcome: Outcome): CommandResult {
-  return { type: 'outcome', outcome };
-}
-
-function became(stored: CommandResult): CommandResult {
-  const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
-  return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: stored });
-}
-
-function noRoom(session: number): CommandResult {
-  return errorResult(
-    'KVD_OVERLOADED',
-    `session ${session} has too many results that its client has not acknowledged`,
-  );
-}
-
-function expired(session: number): CommandResult {
-  return errorResult(
-    'KVD_SESSION_EXPIRED',
-    `session ${session} is not open: it expired, was closed, or never existed`,
-  );
-}
 
 export function compacted(revision: Revision, oldest: Revision): KvdError {
   const message = `revision ${revision} is compacted, the oldest that can be read is ${oldest}`;

@@ -95,7 +95,7 @@ export class Preparation {
   foresee(model: StateModel, command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
     const decoded = decode(command);
     const owner = model.rights.ownerOf(splitAsked(command).token);
-    if (model.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
+    if (model.once.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
     this.foresight.read(model, groupsOf(plainOf(decoded)), (error, disk) => {
       try {
         done(error !== null || disk === null ? null : model.refusalOf(decoded, { ...NO_RANGES, disk }));

@@ -24,10 +24,10 @@ import { freeOrder } from '../queues/free-order.js';
 import { changesOfMove, jobFields, triesIn } from '../queues/job-changes.js';
 import type { QueueIndex } from '../queues/queue-index.js';
 import { asText, prefixOf, type QueueTable } from '../queues/queue-table.js';
-import { entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
+import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
 import { errorResult, type Failure, type RangeRead } from './batches.js';
 import type { NewNumbers } from './journals.js';
-import type { Change, KeySpace } from './key-space.js';
+import type { KeySpace } from './key-space.js';
 import { areIn, Victims } from './victims.js';
 
 interface TxnDone {

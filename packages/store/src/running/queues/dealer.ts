@@ -9,8 +9,9 @@
 import { journalDigits, LEVEL, type ScheduleTime, type TxnOperation } from '@kvd/protocol';
 import type { Moment } from '@kvd/replica';
 import { type JournalTable, NewNumbers } from '../apply/journals.js';
-import type { Change, KeySpace } from '../apply/key-space.js';
+import type { KeySpace } from '../apply/key-space.js';
 import type { Taker } from '../apply/table.js';
+import type { Change } from '../state/kv-record.js';
 import { mayBegin, withBegun } from './begin-limit.js';
 import { Draft } from './draft.js';
 import { freeOrder } from './free-order.js';

@@ -1,7 +1,7 @@
 /** The changes of a revision that is in the making, as far as queues add to them. */
 import { keyBytes } from '../../bytes/bytes.js';
-import type { Change, KeySpace } from '../apply/key-space.js';
-import { accountOf, leaseOf, valueOf } from '../state/kv-record.js';
+import type { KeySpace } from '../apply/key-space.js';
+import { type Change, accountOf, leaseOf, valueOf } from '../state/kv-record.js';
 import type { QueueIndex } from './queue-index.js';
 import type { QueueTable } from './queue-table.js';
 

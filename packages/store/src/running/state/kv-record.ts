@@ -58,6 +58,14 @@ export const DEFAULT_APART_BYTES = 512;
 /** The bytes of a record. They never change. */
 export type KvRecord = Buffer;
 
+/** A change of one key. `after` is null if the key is deleted. */
+export interface Change {
+  /** The key as text. */
+  readonly key: string;
+  readonly before: KvRecord | null;
+  readonly after: KvRecord | null;
+}
+
 interface PutNumbers {
   readonly revision: number;
   readonly lease: LeaseName;

@@ -1,0 +1,249 @@
+/**
+ * Lets a command take effect once, however often it is in the log: by its number in a session, or by its Idempotency-Key.
+ * Also tells what became of one (PROTOCOL, "Exactly once"). What the commands do is in model.ts.
+ */
+import {
+  type Asker,
+  type ClusterMs,
+  type Command,
+  type CommandResult,
+  nameOfOwner,
+  type Origin,
+  type SessionId,
+} from '@kvd/protocol';
+import { type Decoded, DONE, errorResult } from './batches.js';
+import type { PreparedRanges, SlotTally } from './delete-ranges.js';
+import type { IdempotencyTable } from './idempotency.js';
+import type { RightsTable } from './rights.js';
+import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
+import type { Taker } from './table.js';
+
+/**
+ * Stored in place of a result after a client asked what became of an operation that was never applied. No
+ * command returns this error by itself. The text is part of the content hash, so it must never change.
+ */
+const FENCED = errorResult(
+  'KVD_FENCED',
+  'it was asked what became of this, when nothing had: now nothing will',
+);
+
+export type Mutation = Extract<Command, { readonly origin: Origin }>;
+
+/** The circumstances in which a command runs. */
+export interface Call {
+  /** A number for the slot and the place in its batch. */
+  readonly position: number;
+  readonly wallMs: number;
+  readonly ranges: PreparedRanges;
+  readonly inSlot: SlotTally;
+  readonly idempotencyKey: Uint8Array;
+  /** The name of the token that asks; empty: it came without one. */
+  readonly asker: string;
+  readonly isAdmin: boolean;
+  /** The token for which the keys count that are written; null: none. */
+  readonly writer: Asker | null;
+  /** The owner of the token that asks, to judge whether it may take more. */
+  readonly taker: Taker;
+  readonly principal: string;
+  readonly reason: string;
+}
+
+/** What does the commands. */
+interface Model {
+  nowMs(): ClusterMs;
+  run(decoded: Decoded, call: Call): CommandResult;
+  mutate(command: Mutation, call: Call, session: Session): CommandResult;
+}
+
+export class ExactlyOnce {
+  private readonly sessions: SessionTable;
+  private readonly idempotency: IdempotencyTable;
+  private readonly rights: RightsTable;
+
+  constructor(
+    tables: { sessions: SessionTable; idempotency: IdempotencyTable; rights: RightsTable },
+    private readonly model: Model,
+  ) {
+    this.sessions = tables.sessions;
+    this.idempotency = tables.idempotency;
+    this.rights = tables.rights;
+  }
+
+  /**
+   * True if the command was applied before, or never will be: its answer does not depend on keys. `owner` is
+   * that of its token.
+   */
+  isAnswered(decoded: Decoded, owner: string): boolean {
+    if (decoded.type === 'error') return true;
+    if (decoded.type === 'keyed') {
+      const key = this.ownKey(decoded.idempotencyKey, owner);
+      return this.idempotency.resultOf(key) !== undefined || this.isAnswered(decoded.inner, owner);
+    }
+    const { command } = decoded;
+    if (!('origin' in command) || command.origin.session === 0) return false;
+    const session = this.sessions.get(command.origin.session);
+    return (
+      session === undefined ||
+      command.origin.sequence < session.lowest ||
+      session.results.has(command.origin.sequence)
+    );
+  }
+
+  runKeyed({ idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>, call: Call): CommandResult {
+    // The answer would be kept under the key, could be asked about again, and so on without end.
+    if (inner.type === 'plain' && ASKS.has(inner.command.type))
+      return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
+    const key = this.ownKey(idempotencyKey, call.taker.owner);
+    const known = this.idempotency.find(key, bytes);
+    if (known === 'conflict') {
+      return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
+    }
+    if (known !== undefined) return known;
+    if (!this.idempotency.mayKeep(call.taker)) return TOO_MANY_KEYS;
+    const result = this.model.run(inner, { ...call, idempotencyKey });
+    // A session keeps the results of its own commands, so nothing is lost if there is no room here.
+    const isSurplus =
+      isNumbered(inner) && !this.idempotency.mayKeepLarge(call.taker) && largeBytesOf(result) > 0;
+    if (result.type !== 'error' && !isSurplus) this.idempotency.keep(key, bytes, result, this.model.nowMs());
+    return result;
+  }
+
+  /**
+   * An idempotency key as the table has it. While rights are on, each token has keys of its own, so nobody gets
+   * another's result. A request from before may be repeated, and must not be done twice.
+   */
+  private ownKey(key: Uint8Array, owner: string): Uint8Array {
+    if (owner === '') return key;
+    const own = Buffer.concat([Buffer.from(`${owner}\0`), key]);
+    if (this.idempotency.resultOf(own) !== undefined) return own;
+    if (!this.rights.enabled) return key;
+    return this.idempotency.resultOf(key) !== undefined && !this.isOfToken(key) ? key : own;
+  }
+
+  /** True if the key belongs to a token, as the table writes it. */
+  private isOfToken(key: Uint8Array): boolean {
+    const end = key.indexOf(0);
+    if (end <= 0) return false;
+    const name = nameOfOwner(Buffer.from(key.subarray(0, end)).toString('utf8'));
+    return this.rights.has(name) || this.rights.wasRevoked(name);
+  }
+
+  openSession({ position, taker }: Call, principal: string): CommandResult {
+    if (!this.sessions.mayOpen(taker)) return errorResult('KVD_OVERLOADED', 'too many sessions are open');
+    this.sessions.open(position, this.model.nowMs(), taker.owner || principal);
+    return { type: 'session', session: position };
+  }
+
+  keepAlive(id: SessionId): CommandResult {
+    const session = this.sessions.get(id);
+    if (session === undefined) return expired(id);
+    this.sessions.touch(session, this.model.nowMs());
+    return DONE;
+  }
+
+  closeSession(id: SessionId): CommandResult {
+    const session = this.sessions.get(id);
+    if (session !== undefined) this.sessions.remove(session);
+    return DONE;
+  }
+
+  /**
+   * Runs a command of a session once. A retry gets the stored result. Errors are not stored: they changed
+   * nothing, so a later try may succeed. (S8)
+   */
+  mutateOnce(command: Mutation, call: Call): CommandResult {
+    const { session: id, sequence, lowestUnanswered } = command.origin;
+    const session = this.sessions.get(id);
+    if (session === undefined) return expired(id);
+    this.sessions.touch(session, this.model.nowMs());
+    if (sequence < session.lowest) {
+      const message = `session ${id} has acknowledged all results below ${session.lowest}, so that of ${sequence} is gone`;
+      return errorResult('KVD_SEQUENCE_FORGOTTEN', message);
+    }
+    this.sessions.advance(session, lowestUnanswered);
+    const stored = session.results.get(sequence);
+    if (stored !== undefined) return stored;
+    if (!this.sessions.hasRoom(session, call.taker)) return noRoom(id);
+    const result = this.model.mutate(command, call, session);
+    // A client that revokes its own token ends this session.
+    const isOpen = this.sessions.get(id) === session;
+    if (isOpen && result.type !== 'error' && mayChange(command))
+      this.sessions.store(session, sequence, result);
+    return result;
+  }
+
+  /** Can a large result be kept, both in the session and under the idempotency key? */
+  hasRoomForLarge({ idempotencyKey, taker }: Call, session: Session | null): boolean {
+    if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
+    return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
+  }
+
+  /** What became of an operation. If it was not applied, a stored error makes sure that it never will be. */
+  outcome(id: number, sequence: number, { taker }: Call): CommandResult {
+    const session = this.sessions.get(id);
+    if (session === undefined) return outcomeOf({ status: 'forgotten' });
+    const stored = session.results.get(sequence);
+    if (stored !== undefined) return became(stored);
+    if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
+    if (!this.sessions.hasRoom(session, taker)) return noRoom(id);
+    this.sessions.store(session, sequence, FENCED);
+    return outcomeOf({ status: 'never' });
+  }
+
+  keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker }: Call): CommandResult {
+    const key = this.ownKey(idempotencyKey, taker.owner);
+    // The result of a key from before the tokens may be for somebody else.
+    const isFromBefore = asker !== '' && key === idempotencyKey;
+    if (this.rights.enabled && isFromBefore && !isAdmin) return FOREIGN_KEY;
+    const kept = this.idempotency.resultOf(key);
+    if (kept !== undefined) return became(kept);
+    if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
+    this.idempotency.fence(key, FENCED, this.model.nowMs());
+    return outcomeOf({ status: 'never' });
+  }
+}
+
+const TOO_MANY_KEYS = errorResult('KVD_OVERLOADED', 'too many Idempotency-Keys are in use');
+
+const FOREIGN_KEY = errorResult(
+  'KVD_FORBIDDEN',
+  'this Idempotency-Key is from before the rights: an admin may ask about it, or repeat the request with it',
+);
+
+const ASKS: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
+
+/** True if the command may change something in some state. Its result is then stored for a retry. */
+export function mayChange(command: Mutation): boolean {
+  if (command.type !== 'txn') return true;
+  return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
+}
+
+/** True if the command has a sequence number in a session. */
+function isNumbered(decoded: Decoded): boolean {
+  return decoded.type === 'plain' && 'origin' in decoded.command && decoded.command.origin.session > 0;
+}
+
+type Outcome = Extract<CommandResult, { type: 'outcome' }>['outcome'];
+
+function outcomeOf(outcome: Outcome): CommandResult {
+  return { type: 'outcome', outcome };
+}
+
+function became(stored: CommandResult): CommandResult {
+  const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
+  return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: stored });
+}
+
+function noRoom(session: number): CommandResult {
+  return errorResult(
+    'KVD_OVERLOADED',
+    `session ${session} has too many results that its client has not acknowledged`,
+  );
+}
+
+function expired(session: number): CommandResult {
+  return errorResult(
+    'KVD_SESSION_EXPIRED',
+    `session ${session} is not open: it expired, was closed, or never existed`,
+  );
+}
