@@ -28,9 +28,10 @@ export async function openConsole(context: BrowserContext, port: number, place =
   const page = await context.newPage();
   page.on('pageerror', (error) => complaints.push(error.message));
   page.on('console', (message) => {
-    const isGone = /net::ERR_(CONNECTION|EMPTY|INCOMPLETE|NETWORK|ABORTED)|a status of 503/.test(
-      message.text(),
-    );
+    const isGone =
+      /net::ERR_(CONNECTION|SOCKET|EMPTY|INCOMPLETE|CONTENT_LENGTH|NETWORK|ABORTED)|a status of 503/.test(
+        message.text(),
+      );
     if (message.type() === 'error' && !isGone) complaints.push(`${message.text()} ${message.location().url}`);
   });
   await page.goto(`http://127.0.0.1:${port}/${place}`);

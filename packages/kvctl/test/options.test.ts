@@ -209,7 +209,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'cert renew --dir': CERT,
   'cert renew --days': CERT,
   ...Object.fromEntries(
-    ['read', 'write', 'admin', 'ttl', 'rate'].flatMap((name) => [
+    ['read', 'write', 'admin', 'ttl', 'rate', 'rate-bytes', 'max-keys', 'max-bytes'].flatMap((name) => [
       [`token create --${name}`, TOKENS],
       [`token update --${name}`, TOKENS],
     ]),
