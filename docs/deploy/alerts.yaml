@@ -89,7 +89,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The token {{ $labels.token }} keeps writing more than its share of the cluster."
+          summary: "The token {{ $labels.token }} keeps taking more than its share of the cluster."
       - alert: KvdClockWrong
         expr: abs(kvd_clock_offset_seconds) > 5
         for: 5m

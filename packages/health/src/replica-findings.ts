@@ -127,7 +127,7 @@ function* judgeTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
   for (const use of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
     yield note(
       id,
-      `The token ${textIn(use, 'token')} sends ${numberIn(use, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(use, 'bytesPerSecond') / 1024)} KiB a second. Its writes wait, so that those of others can pass. --rate bounds it.`,
+      `The token ${textIn(use, 'token')} sends ${numberIn(use, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(use, 'bytesPerSecond') / 1024)} KiB a second. They wait, so that those of others can pass. --rate and --rate-bytes bound it.`,
       'kvctl token update --help',
     );
 }

@@ -63,9 +63,9 @@ function collectWhenCalm(collect: () => void): () => void {
     if (takenOf(now) < takenOf(left)) left = now;
     const isQuick = left.heapUsed <= HEAP_BYTES_MAX && now.heapUsed <= CALM_HEAP_BYTES_MAX;
     if (!isQuick || takenOf(now) - takenOf(left) < LEFT_OVER_BYTES) return;
-    // The second one moves together what the first has left, and frees the pages.
     collect();
-    collect();
+    // A second one moves together what the first has left, and frees the pages.
+    if (process.memoryUsage().heapUsed <= HEAP_BYTES_MAX) collect();
     left = process.memoryUsage();
     cpu = process.cpuUsage();
   };

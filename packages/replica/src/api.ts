@@ -161,7 +161,7 @@ export interface ReplicaStatus {
   /** Are rights on, as far as this replica knows? A witness never does. */
   readonly needsToken: boolean;
   readonly pendingRequests: number;
-  /** Absent: no token has asked this replica as the leader in the last seconds. */
+  /** Absent: no token has asked this replica in the last seconds. */
   readonly busiest?: readonly TokenUse[];
   readonly watches: number;
   /** The history through this revision is compacted. Reads below it are refused. */
@@ -283,12 +283,12 @@ export interface ReplicaApi {
   stop(done: () => void): void;
 }
 
-/** What a token asked of the leader in the last seconds. */
+/** What a token asked of a replica in the last seconds. */
 export interface TokenUse {
   readonly token: string;
   readonly requestsPerSecond: number;
   /** Of its commands. */
   readonly bytesPerSecond: number;
-  /** Did its commands have to wait, so that those of others could pass? */
+  /** Did its requests have to wait, so that those of others could pass? */
   readonly heldBack: boolean;
 }

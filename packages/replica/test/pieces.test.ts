@@ -544,7 +544,16 @@ function requestsTo(leader: number): {
     identity: RECOVERED.identity,
     options: { tickMs: 20, electionTimeoutMs: 5_000 },
     node,
-    ports: { state: { appliedThrough: 0, rights: { rateOf: () => 0, rateBytesOf: () => 0 } } },
+    ports: {
+      state: {
+        appliedThrough: 0,
+        rights: {
+          rateOf: () => 0,
+          rateBytesOf: () => 0,
+          nameOf: (token: string) => (token === 'stranger' ? '' : token),
+        },
+      },
+    },
     steps: new Steps(1),
     ticks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
@@ -569,6 +578,9 @@ test('a follower passes on a share of the large requests of a token, and those o
     });
     requests.request({ token, reply: () => {} }, 1, { type: 'mutate', timeoutMs: 5_000, command }, false);
   };
+  for (const token of ['flood', 'stranger']) ask(token, 1);
+  t.notOk(requests.shares.areOn, 'a token that does not exist is no company');
+  forwards.length = 0;
   ask('other', 1);
   for (let i = 0; i < 6; i += 1) ask('flood', 1_000_000);
   ask('other', 1);

@@ -225,10 +225,10 @@ function Use({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
     rateBytes && `at most ${bytes(rateBytes)} a second`,
   ];
   return (
-    <span>
+    <small>
       {(maxKeys ?? maxBytes) && <meter value={fill} high={0.9} title="Share of its quota" />}{' '}
       {parts.filter(Boolean).join(', ')}
-    </span>
+    </small>
   );
 }
 

@@ -53,7 +53,7 @@ const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'foundin
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
 const PARTS = ['log', 'state'];
 const SLOW = 'How long a synced write of the log takes, stalls included';
-const BUSIEST = 'of the five tokens that ask the leader most';
+const BUSIEST = 'of the five tokens that ask this replica most';
 const LAG_BUCKETS_SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
 
@@ -151,7 +151,7 @@ export class Metrics {
         ['kvd_token_bytes_per_second token', `Bytes of changes ${BUSIEST}`, byToken('bytesPerSecond')],
         [
           'kvd_token_held_back token',
-          '1 while its writes wait, so that others can pass',
+          '1 while its requests wait, so that others can pass',
           byToken('heldBack'),
         ],
         ['kvd_http_requests_active', 'HTTP requests being worked on', sources.httpRequests],

@@ -128,7 +128,9 @@ export class RequestServer {
       this.nowTick === 0 ? Number.NaN : this.wallMs,
     );
     this.requests.push(pending);
-    this.shares.onRequest(pending);
+    // A stranger must not make a token that is alone take turns.
+    if (pending.token !== NO_TOKEN && this.state.rights.nameOf(pending.token) !== '')
+      this.shares.onRequest(pending);
     if (request.type === 'mutate') pending.arrivedMs = steps.nowMs();
     if (steps.isOn) steps.onRequest(pending);
     this.route(pending);
