@@ -68,14 +68,20 @@ t.test('never more are in than there is room for', async (t) => {
     await untilAllWereIn(await kv.revision());
   }
 
-  const turns = children.map(async (child) => {
+  const end = async (child: ClientProgram): Promise<number> => {
     const said = once(child.stdout, 'data');
     const ended = once(child, 'exit');
     child.stdin.end();
     await ended;
     return Number(String((await said)[0]));
-  });
-  t.ok(Math.min(...(await Promise.all(turns))) >= 0, 'all ended by themselves');
+  };
+  // The queue is fair, so a writer may stand between the two readers in every round. The writers go first.
+  const writers = children.filter((_, at) => KINDS[at]?.endsWith('writer'));
+  const turns = await Promise.all(writers.map(end));
+  for (const prefix of ['in/reader/', 'in/semaphore'])
+    await cluster.waitFor(`two keys ${prefix}`, async () => (await kv.count({ prefix })) > 1 || undefined);
+  turns.push(...(await Promise.all(children.filter((child) => !writers.includes(child)).map(end))));
+  t.ok(Math.min(...turns) >= 0, 'all ended by themselves');
 
   const inside = new Map<string, string>();
   const most = { lock: 0, semaphore: 0 };
