@@ -7,6 +7,7 @@
 // With KVD_OTHER_NODE=24 what depends most on the version of Node.js runs a second time, on that one.
 //
 // The simulator needs nothing but a processor. It takes what the others leave, so that no core is idle.
+import { readFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import path from 'node:path';
 import { otherNode } from './lib/other-node.mjs';
@@ -35,9 +36,11 @@ const DEPENDS_ON_NODE = [
 ];
 
 const totals = { passed: 0, failed: 0, skipped: 0 };
-// Adds the counts of an earlier run, which are passed on as its last line.
-for (const [, count, kind] of (process.env.KVD_COUNTED ?? '').matchAll(/(\d+) (\w+)/g))
-  totals[kind] += Number(count);
+/** The beginning of each report of a failure. They are repeated at the end, where nobody has to search for them. */
+const failures = [];
+const FAILURES = '\nWhat failed:\n';
+const LINES_OF_A_FAILURE = 12;
+if (process.env.KVD_EARLIER_RUN) goOnFrom(readFileSync(process.env.KVD_EARLIER_RUN, 'utf8'));
 let interrupted = false;
 let progress;
 /** Imported after the set-up, because it needs an installed package. */
@@ -52,8 +55,21 @@ try {
 }
 if (process.env.KVD_LINT_FAILED === '1') fail('lint, see above');
 const skipped = totals.skipped > 0 ? `, ${totals.skipped} skipped` : '';
+if (failures.length > 0) console.log(FAILURES + failures.join('\n'));
 console.log(`${totals.passed} passed, ${totals.failed} failed${skipped}`);
 process.exitCode = totals.failed > 0 ? 1 : 0;
+
+/** Takes over the counts and the failures of an earlier run from what it printed. */
+function goOnFrom(output) {
+  const counts = output.trimEnd().split('\n').at(-1);
+  for (const [, count, kind] of counts.matchAll(/(\d+) (passed|failed|skipped)/g))
+    totals[kind] += Number(count);
+  if (!/^\d+ passed/.test(counts)) fail('the earlier run did not come to its end');
+  else if (output.includes(FAILURES))
+    failures.push(
+      output.slice(output.lastIndexOf(FAILURES) + FAILURES.length, output.lastIndexOf(counts) - 1),
+    );
+}
 
 async function runAll(files) {
   const major = process.env.KVD_OTHER_NODE;
@@ -90,6 +106,9 @@ async function inTurn(files, jobs, priority = constants.priority.PRIORITY_NORMAL
       interrupted ||= result.interrupted;
       for (const kind of Object.keys(totals)) totals[kind] += result[kind];
       progress.done(file, result.report);
+      if (result.failed === 0) continue;
+      const lines = result.report.slice(result.report.search(/^FAIL/m)).split('\n');
+      failures.push(...lines.slice(0, LINES_OF_A_FAILURE).map((line) => `  ${line}`));
     }
   };
   await Promise.all(Array.from({ length: jobs }, work));
@@ -114,5 +133,6 @@ function named(files, names) {
 
 function fail(why) {
   console.log(`FAIL  ${why}`);
+  failures.push(`  ${why}`);
   totals.failed++;
 }

@@ -211,16 +211,28 @@ test('a failure of any kind is reported with its name, then comes the total, and
       test('sound', (t) => t.end());`,
   });
   const tmp = path.join(checkout, '../tmp');
-  const { status, stdout, stderr } = spawnSync(process.execPath, ['scripts/test.mjs', 'test'], {
-    cwd: checkout,
-    encoding: 'utf8',
-    env: { ...process.env, TMPDIR: tmp, KVD_COUNTED: '', KVD_LINT_FAILED: '', KVD_OTHER_NODE: '' },
-  });
+  const runTests = (what: string, earlier = '') =>
+    spawnSync(process.execPath, ['scripts/test.mjs', what], {
+      cwd: checkout,
+      encoding: 'utf8',
+      env: { ...process.env, TMPDIR: tmp, KVD_EARLIER_RUN: earlier, KVD_LINT_FAILED: '', KVD_OTHER_NODE: '' },
+    });
+  const { status, stdout, stderr } = runTests('test');
   t.match(stdout, /x an error that refers to itself > round and round/, stderr);
   t.match(stdout, /x diagnostics of other types > odd/);
   t.match(stdout, /\n1 passed, 2 failed\n$/);
   t.equal(status, 1);
   t.strictSame(fs.readdirSync(tmp), []);
+
+  const earlier = path.join(checkout, '../earlier.txt');
+  fs.writeFileSync(earlier, stdout);
+  const next = runTests('test/sound.test.ts', earlier);
+  t.match(
+    next.stdout,
+    /\nWhat failed:\n.*round and round.*\n2 passed, 2 failed\n$/s,
+    'a later run repeats it',
+  );
+  t.equal(next.status, 1);
   t.end();
 });
 
