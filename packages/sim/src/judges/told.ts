@@ -143,7 +143,7 @@ function asksForPrograms(request: Request | WatchRequest): boolean {
 
 /**
  * Reads from the text of a refusal how far the state is. The text names the revision that was asked for, and
- * the one at which the state is or is compacted.
+ * the one at which the state is, or the oldest that can be read.
  */
 function reachedByRefusal(
   request: Request,
@@ -152,7 +152,10 @@ function reachedByRefusal(
   if (code !== 'KVD_COMPACTED' && code !== 'KVD_FUTURE_REVISION') return NOTHING;
   const asked = revisionAsked(request);
   const [named = 0] = (message.match(/\d+/g) ?? []).map(Number).filter((number) => number !== asked);
-  return { revision: named, compactRevision: code === 'KVD_COMPACTED' ? named : 0 };
+  if (code === 'KVD_FUTURE_REVISION') return { revision: named, compactRevision: 0 };
+  // What the compact revision did is gone, and what the keys held after it is not.
+  const compactRevision = request.type === 'history' ? Math.max(0, named - 1) : named;
+  return { revision: compactRevision, compactRevision };
 }
 
 /**

@@ -546,6 +546,17 @@ test('a read of the past misses nothing that a flush writes at that moment', asy
   }
 });
 
+test('a history from the oldest revision is not refused because of a compaction during the read', async (t) => {
+  const store = await freshStore(t, 'a memory store');
+  const state = new KvState(store, freshState(), OPTIONS);
+  await run(state, [put('a', '1'), put('a', '2'), put('a', '3')]);
+  await flush(state);
+  const [fromOldest, fromFirst] = [history(state, '', '', 0), history(state, '', '', 1)];
+  await one(state, { type: 'compact', revision: 2 });
+  await t.rejects(fromFirst, { code: 'KVD_COMPACTED', message: /the oldest that can be read is 3$/ });
+  t.strictSame(lines(await fromOldest), ['3 a 3 2']);
+});
+
 /** Counts single reads. */
 class CountingStore extends MemoryStore {
   lookups = 0;

@@ -8,6 +8,7 @@ import type { HistoryQuery } from '@kvd/replica';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { nextPairs, type Steps } from '../../steps.js';
 import { compacted, type StateModel } from '../apply/model.js';
+import { textRangeOf } from '../state/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../state/kv-record.js';
 import { completeAll } from '../state/values-apart.js';
 import { changesOf } from './changes-of-range.js';
@@ -51,23 +52,37 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Steps<Kv
   }
 }
 
+/** A page of what revisions did. A compacted start is an error; 0 means the oldest revision, whichever that is by then. */
+export function* pageForward(
+  model: StateModel,
+  query: HistoryQuery,
+  nearEvents = NEAR_EVENTS,
+): Steps<HistoryPage> {
+  const oldest = (): Revision => model.compactRevisionOf(textRangeOf(query)) + 1;
+  for (;;) {
+    const start = query.start.revision === 0 ? { revision: oldest(), index: 0 } : query.start;
+    const page = yield* new PageForward(model, query, start).read(nearEvents);
+    if (page !== null) return page;
+    if (query.start.revision > 0) throw compacted(start.revision, oldest());
+  }
+}
+
 /**
- * A page of what revisions did. A compacted start is an error; 0 means the oldest revision.
- *
  * The next revisions are read one after the other. If too few of them changed the range, its keys are asked when they
  * changed, and only those revisions are read (changes-of-range.ts).
  */
-export class PageForward extends HistoryLines {
-  /** The next event to read. */
-  private position: HistoryPosition;
-
-  constructor(model: StateModel, query: HistoryQuery) {
+class PageForward extends HistoryLines {
+  constructor(
+    model: StateModel,
+    query: HistoryQuery,
+    /** The next event to read. */
+    private position: HistoryPosition,
+  ) {
     super(model, query);
-    this.position =
-      query.start.revision === 0 ? { revision: this.compactRevision + 1, index: 0 } : query.start;
   }
 
-  *read(nearEvents = NEAR_EVENTS): Steps<HistoryPage> {
+  /** Null: the start is compacted, perhaps since the read began. */
+  *read(nearEvents: number): Steps<HistoryPage | null> {
     const start = this.position.revision;
     try {
       if (start > this.compactRevision) yield* this.fill(nearEvents);
@@ -75,7 +90,7 @@ export class PageForward extends HistoryLines {
       // If the history was compacted during the read, that explains anything missing.
       if (start > this.compactRevision) throw error;
     }
-    if (start <= this.compactRevision) throw compacted(start, this.compactRevision);
+    if (start <= this.compactRevision) return null;
     return this.page(this.isAtEnd ? null : this.position);
   }
 

@@ -60,7 +60,7 @@ import type { RightsTable } from '../apply/rights.js';
 import { compactPage, programsThrough } from '../history/compactor.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
 import { PageBack } from '../history/history-lines.js';
-import { entryAt, PageForward } from '../history/history-reader.js';
+import { entryAt, pageForward } from '../history/history-reader.js';
 import { journalPage } from '../history/journal-page.js';
 import { hashKeys, type KeysHash, type KeysHashQuery } from '../history/keys-hash.js';
 import { NO_REVISION, revisionAt } from '../history/revision-at.js';
@@ -242,7 +242,7 @@ export class KvState implements StateMachine {
   }
 
   history(query: HistoryQuery, done: Done<HistoryPage>): void {
-    this.read(new PageForward(this.model, query).read(this.options.nearEvents), done);
+    this.read(pageForward(this.model, query, this.options.nearEvents), done);
   }
 
   historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
