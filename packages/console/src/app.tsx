@@ -190,7 +190,9 @@ function MovedOn() {
 
 /** Tells the users of screen readers that the leader is lost, and who leads next. */
 function Announcer() {
-  const leader = leadership.value?.leader ?? 0;
+  // Who is no admin hears only what the replica that he asks knows.
+  const leader =
+    (isAdmin.value ? leadership.value : replicas.value.get(askedId.value)?.last.status)?.leader ?? 0;
   return (
     <p class="for-readers" role="status">
       {!isKnown.value || connection.value !== 'open'

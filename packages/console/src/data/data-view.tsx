@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import { type Bytes, bytesOf, shown } from '../api/bytes.js';
-import { asked, isCutOff } from '../api/call.js';
+import { asked, isCutOff, reach } from '../api/call.js';
 import { Empty, Field, Form, Help, type Parent, Problem, SideTitle } from '../parts/basics.js';
 import { useUntilAborted } from '../parts/hooks.js';
 import { connection } from '../state/cluster.js';
@@ -141,7 +141,11 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
   const isFlood = useSignal(false);
   const isStale = isCutOff.value;
   const source = asked.value;
+  const isReached = reach.value === 'open';
   useEffect(() => void list.reload(), [isStale, source, list]);
+  useEffect(() => {
+    if (isReached && list.problem.peek() !== '') void list.reload();
+  }, [isReached]);
   useEffect(() => {
     const end = onChanges((change) => {
       if (then > 0) return;

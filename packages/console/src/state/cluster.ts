@@ -173,6 +173,7 @@ export async function follow(signal: AbortSignal): Promise<void> {
       if (status.local === true && isAdmin.value) void lookForLocal();
       if (isAdmin.value) await listen(signal);
       else await poll(signal);
+      if (signal.aborted) return;
       // The replica has ended the stream. Who answers there next may be another one.
       reach.value = 'silent';
     } catch (error) {

@@ -132,7 +132,8 @@ function tokenNeeded(): Session {
 }
 
 /** Logs in with a token. Empty: logs out. */
-export function showToken(value: string): Promise<void> {
+export async function showToken(value: string): Promise<void> {
   token.value = value.trim();
-  return begin();
+  if (token.value === '') session.value = tokenNeeded();
+  else await begin();
 }
