@@ -30,14 +30,26 @@ interface Verdict {
 root.setTimeout(900_000);
 
 test('crash-all finds lost writes if kvd answers before it syncs', async (t) => {
-  const { line, page } = await runPlanted(t, 'answer-before-sync', 'crash-all');
+  const { line, page } = await runPlanted(
+    t,
+    'answer-before-sync',
+    'crash-all',
+    3,
+    (each) => each.lost > 0 && each.revisionsWrong > 0,
+  );
   t.ok(line.lost > 0, `${line.lost} acknowledged writes are lost`);
   t.ok(line.revisionsWrong > 0, 'their revisions were given to other writes');
   t.ok(page.includes('What else is wrong'), 'the report shows what is wrong');
 });
 
 test('partition-leader finds stale reads if kvd answers reads without asking a quorum', async (t) => {
-  const { line, page } = await runPlanted(t, 'read-without-round', 'partition-leader', 6);
+  const { line, page } = await runPlanted(
+    t,
+    'read-without-round',
+    'partition-leader',
+    6,
+    (each) => each.linearizable === false,
+  );
   t.equal(line.linearizable, false);
   const [violation] = line.violations;
   t.ok((violation?.operations.length ?? 0) >= 2, 'the output has a counterexample');
@@ -49,7 +61,7 @@ test('partition-leader finds stale reads if kvd answers reads without asking a q
 
 test('flapping-link finds repeated writes if kvd forgets the results of mutations', async (t) => {
   // Chance decides how many writes are under way when a link breaks: about four a second on an idle machine.
-  const { line } = await runPlanted(t, 'forget-sessions', 'flapping-link', 8);
+  const { line } = await runPlanted(t, 'forget-sessions', 'flapping-link', 8, (each) => each.repeated > 0);
   t.ok(line.repeated > 0, `${line.repeated} repeated: ${line.findings[0]}`);
   // A repeated write can overwrite a later one, which is then lost. Whether that happens is chance, so it is
   // not checked.
@@ -111,13 +123,14 @@ test('a drill fails if its links were never disturbed or its bank never moved mo
 
 /**
  * Runs a drill with the bug in every kvd, and asserts that it fails. A bug shows only by chance, and less
- * often on a busy machine. If the drill passes, it is run again for twice as long.
+ * often on a busy machine. If the drill passes, or the bug `shows` in another way only, it is run again for twice as long.
  */
 async function runPlanted(
   t: Test,
   plant: string,
   drill: string,
   seconds = 3,
+  shows: (line: Verdict) => boolean = () => true,
 ): Promise<{ line: Verdict; page: string }> {
   const dir = t.testdir();
   const report = path.join(dir, 'report.html');
@@ -131,7 +144,9 @@ async function runPlanted(
     return runProgram(kvctlBin, ['drill', 'run', drill, ...settings, ...output], { env });
   };
   let result = await run(seconds);
-  for (let longer = 2; result.code === 0 && longer <= 4; longer *= 2) result = await run(seconds * longer);
+  const isMissed = ({ code, stdout }: RunResult): boolean =>
+    code === 0 || (code === 1 && !shows(JSON.parse(stdout) as Verdict));
+  for (let longer = 2; isMissed(result) && longer <= 4; longer *= 2) result = await run(seconds * longer);
   const { code, stdout, stderr } = result;
   t.equal(code, 1, 'exit 1');
   if (code !== 1) t.comment(stderr);

@@ -1,4 +1,6 @@
 /** What the console breaks on a cluster of this machine: POST /v1/local of a replica that kvctl runs. */
+import { readFile } from 'node:fs/promises';
+import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import t, { type Test } from 'tap';
 import { kvctlBin, localClusterDirectory, runProgram, startCluster } from '../support/cluster.js';
@@ -112,13 +114,20 @@ t.test('a page breaks and mends the cluster that kvctl runs', async (t) => {
 
   await act({ do: 'kill', replica: 1 });
   const other = ports[1] ?? 0;
-  await until(t, 'the replica that was asked is gone itself', async () => {
-    const { replicas } = JSON.parse((await ask(other, 'GET', '/v1/local')).text);
-    return replicas[0].state === 'stopped';
-  });
+  const first = async (): Promise<Json> =>
+    JSON.parse((await ask(other, 'GET', '/v1/local')).text).replicas[0];
+  await until(
+    t,
+    'the replica that was asked is gone itself',
+    async () => (await first()).state === 'stopped',
+  );
   await act({ do: 'restart', replica: 1 }, other);
+  const pid = () => readFile(path.join(dir, 'replica-1.pid'), 'utf8').catch(() => '');
+  const before = await pid();
   await act({ do: 'restart', replica: 1 });
   await until(t, 'it starts anew although it cannot wait for that', async () => {
+    // The old process answers for a moment longer.
+    if ([before, ''].includes(await pid())) return false;
     const answer = await ask(port, 'GET', '/readyz').catch(() => null);
     return answer?.status === 200;
   });
@@ -136,12 +145,10 @@ t.test('a drill that a page starts tells how it goes, and its verdict', async (t
   const page = { origin: 'http://page.test' };
   t.equal((await ask(port, 'GET', '/v1/status', undefined, page)).status, 200);
   t.match(await ask(port, 'GET', '/v1/local', undefined, page), { status: 403, text: /only pages/ });
-  const drill = ask(port, 'POST', '/v1/local', { drill: 'crash-leader', seconds: 1 });
-  await until(t, 'another one has to wait', async () => {
-    const { status } = await ask(port, 'POST', '/v1/local', { drill: 'none' });
-    return status === 429;
-  });
-  const lines = (await drill).text
+  const body = JSON.stringify({ drill: 'crash-leader', seconds: 1 });
+  const drill = await fetch(`http://127.0.0.1:${port}/v1/local`, { method: 'POST', body });
+  t.equal((await ask(port, 'POST', '/v1/local', { drill: 'none' })).status, 429, 'another one has to wait');
+  const lines = (await drill.text())
     .trim()
     .split('\n')
     .map((line) => JSON.parse(line) as Json);
