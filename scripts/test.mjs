@@ -8,7 +8,7 @@
 //
 // The simulator needs nothing but a processor. It takes what the others leave, so that no core is idle.
 import { readFileSync } from 'node:fs';
-import { constants } from 'node:os';
+import { availableParallelism, constants } from 'node:os';
 import path from 'node:path';
 import { otherNode } from './lib/other-node.mjs';
 import { Progress } from './lib/progress.mjs';
@@ -77,9 +77,11 @@ async function runAll(files) {
   progress = new Progress(files.length + again.length);
   // The longest first, so that no core is idle at the end: by chance the order of their names, backwards.
   const simulated = files.filter(isSimulated).reverse();
+  // A long file runs whole clusters. With less than a core for it, leaders change for lack of processor time.
+  const jobs = files.some(isLong) ? Math.min(3, availableParallelism()) : 3;
   const others = async () => {
-    await inTurn([...files.filter(isSlow), ...files.filter(isQuick)], 3);
-    if (again.length > 0) await runAgain(again, major);
+    await inTurn([...files.filter(isSlow), ...files.filter(isQuick)], jobs);
+    if (again.length > 0) await runAgain(again, jobs, major);
     await inTurn(files.filter(isTimed), 1);
   };
   await Promise.all([inTurn(simulated, 2, constants.priority.PRIORITY_LOW), others()]);
@@ -87,9 +89,9 @@ async function runAll(files) {
   if (interrupted) fail('interrupted');
 }
 
-async function runAgain(files, major) {
+async function runAgain(files, jobs, major) {
   try {
-    await inTurn(files, 3, constants.priority.PRIORITY_NORMAL, await otherNode(major));
+    await inTurn(files, jobs, constants.priority.PRIORITY_NORMAL, await otherNode(major));
   } catch (error) {
     fail(`Node.js ${major}: ${error.message}`);
   }
