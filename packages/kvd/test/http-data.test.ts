@@ -37,7 +37,8 @@ test('the past can be read until it is compacted', async (t) => {
   const compacted = { status: 410, code: 'KVD_COMPACTED', message: /the oldest that can be read is 3/ };
   await refuses(t, send, { method: 'GET', path: '/v1/kv/a?revision=2', ...compacted });
   await refuses(t, send, { method: 'GET', path: '/v1/kv?revision=2', ...compacted });
-  await refuses(t, send, { method: 'GET', path: '/v1/history?from_revision=3', ...compacted });
+  const message = /the oldest that can be read is 4/;
+  await refuses(t, send, { method: 'GET', path: '/v1/history?from_revision=3', ...compacted, message });
   await refuses(t, send, {
     method: 'GET',
     path: '/v1/history?reverse&from_revision=3',
