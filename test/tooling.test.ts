@@ -208,7 +208,11 @@ test('a failure of any kind is reported with its name, then comes the total, and
       });`,
     'sound.test.ts': `
       import { test } from 'tap';
-      test('sound', (t) => t.end());`,
+      import { statSync } from 'node:fs';
+      test('a teardown still finds the folder of its test', async (t) => {
+        const folder = t.testdir({});
+        t.teardown(() => statSync(folder));
+      });`,
   });
   const tmp = path.join(checkout, '../tmp');
   const runTests = (what: string, earlier = '') =>
@@ -223,6 +227,7 @@ test('a failure of any kind is reported with its name, then comes the total, and
   t.match(stdout, /\n1 passed, 2 failed\n$/);
   t.equal(status, 1);
   t.strictSame(fs.readdirSync(tmp), []);
+  t.notMatch(fs.readdirSync(path.join(checkout, '.tap/fixtures')).join(), /test-sound/);
 
   const earlier = path.join(checkout, '../earlier.txt');
   fs.writeFileSync(earlier, stdout);

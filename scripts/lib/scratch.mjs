@@ -2,12 +2,21 @@
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { root } from './run.mjs';
+
+/** Where tap makes the folders of `t.testdir()`. Their names begin with the path of the test file. */
+const FIXTURES = path.join(root, '.tap/fixtures');
 
 export class Scratch {
   /** Where TMPDIR points for the test file. */
   directory = fs.mkdtempSync(path.join(tmpdir(), 'kvd-test-'));
 
-  /** Ends what still runs with this folder as its TMPDIR, and removes the folder. */
+  /** @param file the test file, from the root */
+  constructor(file) {
+    this.fixtureName = file.replace(/[^\w.-]+/g, '-');
+  }
+
+  /** Ends what still runs with this folder as its TMPDIR. Then removes the folder, and those that tap made for the file. */
   remove() {
     for (const pid of processesIn(this.directory)) {
       try {
@@ -16,7 +25,11 @@ export class Scratch {
         // It has ended.
       }
     }
-    fs.rmSync(this.directory, { recursive: true, force: true, maxRetries: 10, retryDelay: 100 });
+    const fixtures = (fs.existsSync(FIXTURES) ? fs.readdirSync(FIXTURES) : [])
+      .filter((name) => name.startsWith(this.fixtureName))
+      .map((name) => path.join(FIXTURES, name));
+    for (const folder of [this.directory, ...fixtures])
+      fs.rmSync(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 100 });
   }
 }
 

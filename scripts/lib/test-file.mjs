@@ -84,7 +84,7 @@ export async function runTestFile(file, priority, node = process.execPath) {
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
 async function runInScratch(node, file, onSpawn) {
-  const scratch = new Scratch();
+  const scratch = new Scratch(file);
   let killer;
   try {
     return await run(node, ['--enable-source-maps', `--import=${typescript}`, file], {
@@ -92,6 +92,8 @@ async function runInScratch(node, file, onSpawn) {
         ...withoutTap(process.env),
         PATH: `${path.dirname(node)}${path.delimiter}${process.env.PATH}`,
         TAP: '1',
+        // tap would remove a test's folder before the teardown that stops the replica which writes there.
+        TAP_SAVE_FIXTURE: '1',
         TAP_TIMEOUT: String(fileS),
         TMPDIR: scratch.directory,
       },
