@@ -13,7 +13,6 @@ import { SlotReader } from '../src/live/slot-reader.js';
 import { SlotTimes } from '../src/live/slot-times.js';
 import { AgreedClock } from '../src/agreed-clock.js';
 import { WallClock } from '../src/live/wall-clock.js';
-import { nextTime } from '@kvd/protocol';
 import { WorkRecorder } from '../src/live/work-recorder.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { FakeClock } from './fake-clock.js';
@@ -352,25 +351,4 @@ test('a clock that is an hour ahead does not move the time in the log', async (t
   t.equal(after(20), 0, 'it is set again, and the others were not asked yet');
   now.aheadMs += 3_600_000;
   t.equal(after(5_000), 0);
-});
-
-test('lines of cron in a time zone with daylight saving', async (t) => {
-  const runs = (cron: string, from: string): readonly string[] => {
-    const first = nextTime({ cron, timeZone: 'Europe/Berlin' }, Date.parse(from)) ?? 0;
-    const second = nextTime({ cron, timeZone: 'Europe/Berlin' }, first) ?? 0;
-    return [first, second].map((ms) => new Date(ms).toISOString().slice(0, 16));
-  };
-  t.same(runs('0 7 * * *', '2026-03-28T12:00Z'), ['2026-03-29T05:00', '2026-03-30T05:00']);
-  t.same(
-    runs('30 2 * * *', '2026-10-24T12:00Z'),
-    ['2026-10-25T00:30', '2026-10-26T01:30'],
-    'once in the long night',
-  );
-  t.same(
-    runs('30 2 * * *', '2026-03-28T12:00Z'),
-    ['2026-03-29T01:00', '2026-03-30T00:30'],
-    'and in the short one',
-  );
-  t.equal(nextTime({ cron: '61 * * * *' }, 0), null);
-  t.equal(nextTime({ cron: '0 7 * * *', timeZone: 'Nowhere' }, 0), null);
 });

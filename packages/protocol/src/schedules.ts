@@ -13,17 +13,31 @@ export interface CronLine {
 /** When a schedule adds a job: by a line of cron, or every so often. */
 export type Timetable = CronLine | { readonly everyMs: number };
 
-/** Works out the first time of a line of cron after `afterMs`, in ms since 1970. Null: there is none. */
-export type NextTime = (line: CronLine, afterMs: number) => number | null;
+/**
+ * The next run of a cron schedule. `never`: the expression is invalid or matches no later time, so the schedule ends.
+ * `unknown-time-zone`: this runtime does not know the zone. Another replica may know it, so the schedule must not end.
+ */
+export type NextRun =
+  | { readonly kind: 'at'; readonly atMs: number }
+  | { readonly kind: 'never' }
+  | { readonly kind: 'unknown-time-zone' };
+
+/** Computes the first run after `afterMs`, in ms since 1970. Never throws. */
+export type NextTime = (line: CronLine, afterMs: number) => NextRun;
 
 const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
-/** Null also for a line or a time zone that there is not. */
 export const nextTime: NextTime = ({ cron, timeZone = 'UTC' }, afterMs) => {
   try {
-    return new Cron(cron, { timezone: timeZone }).nextRun(new Date(afterMs))?.getTime() ?? null;
+    new Intl.DateTimeFormat('en-US', { timeZone });
   } catch {
-    return null;
+    return { kind: 'unknown-time-zone' };
+  }
+  try {
+    const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(afterMs));
+    return next === null ? { kind: 'never' } : { kind: 'at', atMs: next.getTime() };
+  } catch {
+    return { kind: 'never' };
   }
 };
 
@@ -41,9 +55,9 @@ export function checkTimetable(given: Timetable, nowMs: number): Timetable {
       return { everyMs };
     throw bad(`everyMs: ${everyMs} is not a whole number from 1 to ${JOB_DELAY_MS_MAX}`);
   }
-  if (nextTime({ cron: '* * * * *', timeZone }, nowMs) === null)
+  if (nextTime({ cron: '* * * * *', timeZone }, nowMs).kind !== 'at')
     throw bad(`'${timeZone}' is no time zone, as Europe/Berlin is`);
-  if (nextTime({ cron, timeZone }, nowMs) === null)
+  if (nextTime({ cron, timeZone }, nowMs).kind !== 'at')
     throw bad(`'${cron}' is no line of cron with a time to come, as '0 7 * * 1-5' is`);
   return { cron, timeZone };
 }

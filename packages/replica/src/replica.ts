@@ -162,7 +162,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
       options.history,
     );
     this.trimmer = new JournalTrimmer(state, tickMs, this.own.propose);
-    this.tender = new QueueTender(state, ports.nextTime ?? (() => null), this.own.propose);
+    this.tender = new QueueTender(state, ports.nextTime ?? (() => ({ kind: 'never' })), this.own.propose);
     this.membership = new Membership(this);
     const { standing } = this.membership;
     this.slowLeader = new SlowLeader(this, standing);

@@ -22,11 +22,10 @@ export class QueueTender {
     if (queues.length + schedules.length === 0) return;
     const times = schedules.map(({ timetable, ...schedule }) => {
       const { wallMs } = moment;
-      const nextMs =
-        'everyMs' in timetable
-          ? nextRound(timetable.everyMs, schedule.atMs, wallMs)
-          : (this.nextTime(timetable, wallMs) ?? 0);
-      return { ...schedule, nextMs };
+      if ('everyMs' in timetable)
+        return { ...schedule, nextMs: nextRound(timetable.everyMs, schedule.atMs, wallMs) };
+      const next = this.nextTime(timetable, wallMs);
+      return { ...schedule, nextMs: next.kind === 'at' ? next.atMs : 0 };
     });
     this.isBusy = true;
     this.propose(encodeCommand({ type: 'tend-queues', queues, times }), () => {
