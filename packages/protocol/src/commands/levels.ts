@@ -10,7 +10,8 @@
  *     4   0.2.0   leases with ids that clients choose, compares of ranges
  *     5   0.3.0   replies that tell how far slots are chosen, transactions with many ranges, numbered tokens,
  *                 heartbeats that overtake values, journals and queues, roles and passwords
- *     6   0.4.0   what is new since then: each constant of this level says what needs it
+ *     6   0.4.0   jobs that the state dispatches, quotas, a week of history
+ *     7   0.5.0   what is new since then: each constant of this level says what needs it
  */
 
 /** The level that tokens need. */
@@ -61,5 +62,11 @@ export const ETCD_LEVEL = 6;
 /** From this level on, the state counts the keys of each token, and tokens can have a quota. */
 export const QUOTAS_LEVEL = 6;
 
+/**
+ * From this level on, queues ignore malformed records, each step of a job is a key of its own, an attempt counts only once
+ * its handler has started, and the jobs of a schedule count against a quota (JOBS.md).
+ */
+export const STRICT_QUEUES_LEVEL = 7;
+
 /** The highest level that this version understands. */
-export const LEVEL = 6;
+export const LEVEL = 7;
