@@ -318,7 +318,7 @@ test('where rights are on, a replica that was removed passes nothing on', async 
   cluster.until(() => answer.response !== null);
   t.match(answer.response, { type: 'members' });
   forward();
-  t.match(answers.pop(), { type: 'error', code: 'KVD_FORBIDDEN' });
+  t.match(answers.pop(), { type: 'error', code: 'KVD_UNAVAILABLE' }, 'its clients try another replica');
 });
 
 test('a follower that is far behind says so until it has caught up', async (t) => {

@@ -70,11 +70,9 @@ export class PeerInbox {
       requests.request(sink, message.forwardId, message.request, true);
       return;
     }
-    // A member that lost its disk will be a member again.
-    const refusal = member
-      ? errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} is not a member again yet`)
-      : errorResponse('KVD_FORBIDDEN', `replica ${from.replicaId} is no member of this cluster`);
-    sink.reply(message.forwardId, refusal);
+    // The client is not at fault, so it gets an error that makes it try another replica.
+    const why = member ? 'is not a member again yet' : 'is not a member of this cluster';
+    sink.reply(message.forwardId, errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} ${why}`));
   }
 
   /** The answer waits until we have applied what it speaks of, so we have to learn that those slots are chosen. */
