@@ -274,6 +274,7 @@ const after = (appliedThrough: number, stateHash: string) => ({
   revision: 1,
   compactRevision: 0,
   compactRevisionOf: () => 0,
+  auth: () => ({ enabled: false, name: '', admin: false, tokens: [] }),
   clusterMs: 0,
 });
 

@@ -80,6 +80,7 @@ export interface ModelInside {
   readonly leases: { readonly leases: Map<LeaseId, unknown> };
   readonly judge: { refusalOfCommand(): null };
   readonly dealer: unknown;
+  readonly rights: { readonly accounts: unknown };
   readonly journals: { readonly journals: Map<string, object> };
   readonly sessions: {
     readonly sessions: Map<number, { readonly results: Map<number, unknown> }>;

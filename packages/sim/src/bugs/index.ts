@@ -7,6 +7,7 @@ import { CORE_BUGS } from './core-bugs.js';
 import { DATA_BUGS } from './data-bugs.js';
 import { JOB_BUGS } from './job-bugs.js';
 import { MEMBER_BUGS } from './member-bugs.js';
+import { QUOTA_BUGS } from './quota-bugs.js';
 import { SENDER_BUGS } from './sender-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
 import { WRITE_AHEAD_BUGS } from './write-ahead-bugs.js';
@@ -18,6 +19,7 @@ export const PLANTED_BUGS: readonly Bug[] = [
   ...WRITE_AHEAD_BUGS,
   ...DATA_BUGS,
   ...JOB_BUGS,
+  ...QUOTA_BUGS,
   ...MEMBER_BUGS,
   ...SENDER_BUGS,
 ];

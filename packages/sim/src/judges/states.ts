@@ -10,9 +10,11 @@ import {
   type CommandResult,
   decodeCommand,
   encodeResult,
+  OWN_TOKEN,
   peekCommand,
   type Revision,
   splitAsked,
+  type Used,
 } from '@kvd/protocol';
 import {
   type Batch,
@@ -33,7 +35,7 @@ const ALL_BYTES = bytesOf(EVERYTHING_THERE_IS);
 /** The parts of a state that this judge looks at. */
 type StateMachineView = Pick<
   StateMachine,
-  'appliedThrough' | 'revision' | 'compactRevision' | 'compactRevisionOf' | 'clusterMs' | 'stateHash'
+  'appliedThrough' | 'revision' | 'compactRevision' | 'compactRevisionOf' | 'clusterMs' | 'stateHash' | 'auth'
 >;
 
 interface AppliedSlot {
@@ -250,4 +252,15 @@ function judgeModel(
   const { revision, compactRevision } = reference;
   const expected = show(revision, compactRevision, reference.compactRevisionOf(EVERYTHING_THERE_IS));
   if (shown !== expected) throw safety('model', `slot ${slot} is at ${shown}, not ${expected}`);
+  judgeUsage(reference, slot, state);
+}
+
+/** Compares how much of its quota each token uses with the reference. */
+function judgeUsage(reference: Reference, slot: Slot, state: StateMachineView): void {
+  const show = (used: Used | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
+  for (const { name, used } of state.auth(OWN_TOKEN, 0, true).tokens) {
+    const expected = show(reference.usedBy(name));
+    if (used !== undefined && show(used) !== expected)
+      throw safety('quota', `after slot ${slot} the token ${name} uses ${show(used)}, not ${expected}`);
+  }
 }

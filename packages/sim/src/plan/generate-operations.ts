@@ -92,3 +92,24 @@ function drawData(
     ...times(amount * PER_AMOUNT, () => any(random.pick(DATA_KINDS))),
   ];
 }
+
+/** Draws `count` tenants that begin while faults strike. The plan must be `guarded`. */
+export function drawTenants(
+  random: Random,
+  { clients, calmMs, electionTimeoutMs }: Shape,
+  count: number,
+): Operation[] {
+  return times(
+    count,
+    (): Operation => ({
+      atMs: random.between(0, calmMs * 0.7),
+      client: random.integer(0, clients.length - 1),
+      kind: 'tenant',
+      key: 0,
+      span: 1,
+      valueBytes: 0,
+      dice: random.uint32(),
+      ttlMs: electionTimeoutMs * 4,
+    }),
+  );
+}

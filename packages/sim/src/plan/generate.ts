@@ -4,10 +4,10 @@
  * together.
  */
 import { Random, times } from '../run/random.js';
-import { Dice } from './dice.js';
+import { Dice, inOrder } from './dice.js';
 import { drawFaults, drawWeather } from './generate-faults.js';
 import { withMembers } from './generate-members.js';
-import { drawOperations } from './generate-operations.js';
+import { drawOperations, drawTenants } from './generate-operations.js';
 import type { Fault, Plan, Shape } from './plan.js';
 
 /** With the time of grace after it, every run lasts at least thirty virtual seconds (World). */
@@ -18,6 +18,8 @@ const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5, 4, 2, 3, 5, 4, 1, 7, 6,
  */
 const SLOW_MOTION = 24;
 export const SLOWNESS = [60, 240] as const;
+/** One run in this many has tokens with quotas. */
+const WITH_TENANTS = 5;
 
 /** With `replicas` null, the seed decides. */
 export function randomPlan(seed: number, replicas: number | null): Plan {
@@ -32,7 +34,17 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
     operations: [],
   });
   const plan = { ...drawn, operations: drawOperations(random, drawn, drawn.faults) };
-  return seed % SLOW_MOTION === SLOW_MOTION - 1 ? inSlowMotion(plan, random.pick(SLOWNESS)) : plan;
+  return seed % SLOW_MOTION === SLOW_MOTION - 1
+    ? inSlowMotion(plan, random.pick(SLOWNESS))
+    : withTenants(plan);
+}
+
+/** In some runs, tokens with quotas write beside the other clients. */
+function withTenants(plan: Plan): Plan {
+  if (plan.seed % WITH_TENANTS !== 0) return plan;
+  const random = new Random(plan.seed, 'tenants');
+  const tenants = drawTenants(random, plan, random.integer(1, 3));
+  return { ...plan, guarded: true, operations: inOrder([...plan.operations, ...tenants]) };
 }
 
 /**

@@ -191,7 +191,8 @@ export type OperationKind =
   | 'set-retention'
   | 'hold'
   | 'watch'
-  | 'rights';
+  | 'rights'
+  | 'tenant';
 
 export interface Operation {
   /** The operation does not begin before. */

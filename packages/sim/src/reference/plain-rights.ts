@@ -12,9 +12,12 @@ import {
   type MoreRights,
   needsOfCommand,
   NO_MORE,
+  NO_QUOTA,
   OWN_TOKEN,
   type Owners,
   type Password,
+  type Quota,
+  type QuotaUpdate,
   type RangeGrant,
   refusalOf,
   type RightsCommand,
@@ -31,6 +34,7 @@ interface PlainToken extends Token {
   endsAtMs: number;
   more: MoreRights;
   password: Password | null;
+  quota: Quota;
 }
 
 export interface PlainRightsCall {
@@ -56,7 +60,16 @@ export class PlainRights {
     if (token === undefined) return null;
     const { endsMs } = token.rights;
     const hasEnded = token.endsAtMs > 0 ? token.endsAtMs <= this.clusterMs : endsMs > 0 && endsMs <= wallMs;
-    if (hasEnded) return null;
+    return hasEnded ? null : this.askerFor(token);
+  }
+
+  /** The token with this name, even if it has ended. */
+  askerNamed(name: string): Asker | null {
+    const token = this.tokens.get(name);
+    return token === undefined ? null : this.askerFor(token);
+  }
+
+  private askerFor(token: PlainToken): Asker {
     const { ranges, roles } = token.more;
     const all = [...ranges, ...roles.flatMap((role) => this.roles.get(role) ?? [])];
     return askerOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
@@ -90,7 +103,17 @@ export class PlainRights {
     const { createdMs, asker, level, position } = call;
     const make = (name: string, id: TokenId, rights: TokenRights): PlainToken => {
       const identity = level >= IDENTITY_LEVEL ? position : 0;
-      const token = { name, id, rights, createdMs, identity, endsAtMs: 0, more: NO_MORE, password: null };
+      const token = {
+        name,
+        id,
+        rights,
+        createdMs,
+        identity,
+        endsAtMs: 0,
+        more: NO_MORE,
+        password: null,
+        quota: NO_QUOTA,
+      };
       if (level >= IDENTITY_LEVEL) this.setEnd(token, createdMs);
       return token;
     };
@@ -102,6 +125,7 @@ export class PlainRights {
           ...make(command.name, command.token, command.rights),
           more: command.more ?? NO_MORE,
           password: command.password ?? null,
+          quota: withUpdate(NO_QUOTA, command.quota),
         });
       case 'token-rotate': {
         const token = this.tokens.get(command.name);
@@ -122,10 +146,10 @@ export class PlainRights {
         if (this.isNeeded(token, { ...token, rights, more })) return 'KVD_CONDITION_FALSE';
         token.rights = rights;
         token.more = more;
+        token.quota = withUpdate(token.quota, command.quota);
         if (endsMs !== null) this.setEnd(token, createdMs);
         return null;
       }
-      // No seed sets a quota: quotas.test.ts in packages/store has a model of them.
       case 'token-limit': {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
@@ -220,6 +244,11 @@ export class PlainRights {
     const left = [...others, ...(after === null ? [] : [after])].map(strengthOf);
     return this.enabled && Math.max(0, ...left) < strengthOf(token);
   }
+}
+
+function withUpdate(quota: Quota, update: QuotaUpdate | undefined): Quota {
+  const given = Object.entries(update ?? {}).filter(([, limit]) => limit !== null);
+  return { ...quota, ...Object.fromEntries(given) };
 }
 
 function isAdmin({ rights, more }: PlainToken): boolean {

@@ -5,6 +5,7 @@
  */
 import type { Configuration, ConfigurationAt } from '@kvd/paxos';
 import {
+  type Asker,
   type Command,
   type CommandResult,
   decodeCommand,
@@ -19,14 +20,18 @@ import {
   op,
   type OperationOutcome,
   type Origin,
+  OWN_TOKEN,
+  QUOTAS_LEVEL,
   type RevisionNote,
   SESSION_TTL_MS,
   splitAsked,
   type TxnOperation,
+  type Used,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { PlainRights } from './plain-rights.js';
 import { PlainQueues } from './plain-jobs.js';
+import { PlainQuotas } from './plain-quotas.js';
 import { type PlainCall, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
 import { type PlainEvent, type PlainRange, recordIn, Versions } from './versions.js';
 
@@ -63,6 +68,8 @@ interface Caller {
   readonly asker: string;
   /** The owner of the sessions, leases and keys of the token that asks. */
   readonly owner: string;
+  /** The token that is charged for the keys that the command writes; null: none is. */
+  readonly writer: Asker | null;
   /** The level of the slot. */
   readonly level: number;
   readonly isAdmin: boolean;
@@ -87,6 +94,7 @@ export class Reference {
     string,
     { readonly createdMs: number; readonly command: string | null; readonly result: CommandResult }
   >();
+  private readonly quotas = new PlainQuotas(this.versions);
   private readonly configurations: ConfigurationAt[] = [];
   private readonly rights = new PlainRights({
     ofSession: (session) => this.sessions.get(session)?.principal,
@@ -105,6 +113,12 @@ export class Reference {
   compactRevisionOf({ from, to }: PlainRange): number {
     const isOfPrograms = from < 'kvd0' && (to === '' || to > 'kvd/');
     return isOfPrograms ? Math.max(this.compactRevision, this.programsCompactRevision) : this.compactRevision;
+  }
+
+  /** How much of its quota the token with this name uses; null: there is no such token. */
+  usedBy(name: string): Used | null {
+    const token = this.rights.askerNamed(name);
+    return token && this.quotas.usedBy(token);
   }
 
   /** The configuration counts from alpha slots on, unless it does not replace the latest one (S11). */
@@ -143,6 +157,7 @@ export class Reference {
         key: new Uint8Array(0),
         asker: name,
         owner: asker?.owner ?? '',
+        writer: level >= QUOTAS_LEVEL && token !== OWN_TOKEN ? asker : null,
         level,
         isAdmin: asker?.admin ?? false,
         principal: name,
@@ -258,7 +273,9 @@ export class Reference {
       case 'put': {
         const key = text(command.key);
         const after = putEntry(versions, key, text(command.value));
-        return { type: 'put', revision: this.commit([{ key, before: versions.get(key), after }], note) };
+        const events = [{ key, before: versions.get(key), after }];
+        if (this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
+        return { type: 'put', revision: this.commit(events, note, caller.writer) };
       }
       case 'delete': {
         const key = text(command.key);
@@ -270,8 +287,9 @@ export class Reference {
         const done = plainTxn(versions, command, this.txnCall(caller));
         if (typeof done === 'string') return error(done);
         const { succeeded, events, results, numbers } = done;
+        if (this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
         for (const [prefix, last] of numbers) this.numbers.set(prefix, last);
-        const revision = this.commit(events, note);
+        const revision = this.commit(events, note, caller.writer);
         return { type: 'txn', revision, succeeded, results };
       }
       case 'lease-grant': {
@@ -306,6 +324,7 @@ export class Reference {
         const owner = command.type === 'token-revoke' ? this.rights.ownerNamed(command.name) : undefined;
         const code = this.rights.run(command, { position, createdMs, asker, level });
         if (code !== null) return error(code);
+        if (owner !== undefined) this.quotas.forgetOwner(owner);
         if (level >= IDENTITY_LEVEL)
           for (const [id, { principal }] of this.sessions) if (principal === owner) this.sessions.delete(id);
         return DONE;
@@ -327,9 +346,16 @@ export class Reference {
     if (this.clusterMs - session.activeMs >= ACTIVITY_GRAIN_MS) session.activeMs = this.clusterMs;
   }
 
-  private commit(events: readonly PlainEvent[], note: RevisionNote): number {
+  private exceedsQuota(events: readonly PlainEvent[], { writer }: Caller): boolean {
+    return writer !== null && this.rights.enabled && this.quotas.exceeds(writer, events);
+  }
+
+  private commit(events: readonly PlainEvent[], note: RevisionNote, writer: Asker | null = null): number {
     if (events.length === 0) return this.revision;
-    return this.versions.commit(this.level < JOBS_LEVEL ? events : this.queues(events, note).settle(), note);
+    this.quotas.charge(events, writer);
+    this.versions.commit(this.level < JOBS_LEVEL ? events : this.queues(events, note).settle(), note);
+    this.quotas.forgetDeleted();
+    return this.revision;
   }
 
   private queues(events: readonly PlainEvent[], { wallMs }: RevisionNote): PlainQueues {
@@ -363,7 +389,9 @@ export class Reference {
     if (typeof done === 'string') return error(done);
     for (const [prefix, last] of done.numbers) this.numbers.set(prefix, last);
     const events = this.queues(done.events, note).settle(queues);
+    this.quotas.charge(done.events, caller.writer);
     if (events.length > 0) versions.commit(events, note);
+    this.quotas.forgetDeleted();
     return DONE;
   }
 

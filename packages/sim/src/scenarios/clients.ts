@@ -1,8 +1,9 @@
 /** Scenarios of clocks that jump, clients that try again, and roles that are killed. */
 import { inSlowMotion, SLOWNESS } from '../plan/generate.js';
 import { lateFollower } from '../plan/generate-faults.js';
+import { drawTenants } from '../plan/generate-operations.js';
 import type { Fault } from '../plan/plan.js';
-import { times } from '../run/random.js';
+import { Random, times } from '../run/random.js';
 import { clientsWith, crashes, type Draw, firstThree, often, type Scenario, together } from './scenario.js';
 
 const LIVES_OF_TOKENS = 20;
@@ -75,6 +76,18 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
         ]),
       ),
     ),
+  },
+  {
+    name: 'quotas',
+    title: 'tokens write up to their quotas while replicas restart and lag: all count and refuse the same',
+    data: 1,
+    shape: (plan) => ({
+      guarded: true,
+      alpha: 2,
+      snapshotSlots: 4,
+      operations: drawTenants(new Random(plan.seed, 'tenants'), plan, 6),
+    }),
+    faults: together(firstThree(crashes('some', 'send')), oneComesLate),
   },
   {
     name: 'data-model',

@@ -51,7 +51,7 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
   };
   const plan = { ...drawn, ...shape?.(drawn) };
   const faults = inOrder([scenario.faults(new Dice(random.seed(), 'faults', plan), plan)].flat());
-  const operations = [...drawOperations(random, plan, faults, data), ...plan.operations];
+  const operations = inOrder([...drawOperations(random, plan, faults, data), ...plan.operations]);
   return {
     ...plan,
     faults,

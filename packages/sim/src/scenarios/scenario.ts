@@ -24,7 +24,7 @@ export interface Scenario {
   readonly title: string;
   /** The scenario makes no sense with fewer replicas. Absent: 3. */
   readonly replicasMin?: number;
-  /** Says what is different from the drawn plan. Its operations come after the drawn ones. */
+  /** Says what is different from the drawn plan. Its operations are added to the drawn ones. */
   readonly shape?: (plan: Plan) => Partial<Plan>;
   /** How many operations use the data model. Absent: drawn. */
   readonly data?: number;

@@ -10,6 +10,7 @@ import { bytes, bytesOf, keyAt } from './keys.js';
 import { PAST } from './past.js';
 import { keyed, mutateOnce, recorded, scanOf, type Task } from './requests.js';
 import { performRights } from './rights.js';
+import { performTenant } from './tenant.js';
 
 const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
   put,
@@ -47,6 +48,7 @@ const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
     ),
   hold,
   rights: performRights,
+  tenant: performTenant,
   // Watchers are not part of the clients (watcher.ts).
   watch: ({ done }) => done(),
   ...DATA,

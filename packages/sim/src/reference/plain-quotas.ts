@@ -1,0 +1,86 @@
+/**
+ * The reference's quotas, as SECURITY.md ("Teams") describes them. The product keeps running sums. This model only
+ * remembers which token is charged for each key, and adds up the keys whenever it is asked, so no sum can drift.
+ */
+import type { Asker, KeyRange, Used } from '@kvd/protocol';
+import type { PlainEntry, PlainEvent, Versions } from './versions.js';
+
+/** The token that wrote a key last, and the range of its permissions that allowed the write. */
+export interface Charge {
+  readonly owner: string;
+  readonly range: KeyRange;
+}
+
+/** Workers write these keys of a queue while they run jobs. Such writes may use twice the quota. */
+const WORKER_KINDS = ['ready', 'later', 'running', 'failed', 'done', 'tries', 'error', 'notes', 'worker'];
+
+export class PlainQuotas {
+  private readonly charges = new Map<string, Charge>();
+
+  constructor(private readonly versions: Versions) {}
+
+  chargeOf(key: string): Charge | undefined {
+    return this.charges.get(key);
+  }
+
+  /** Charges the keys that a command writes to its token. With `writer` null, nobody is charged for them. */
+  charge(events: readonly PlainEvent[], writer: Asker | null): void {
+    for (const { key, after } of events) if (after !== null) this.setCharge(key, chargeFor(writer, key));
+  }
+
+  setCharge(key: string, charge: Charge | undefined): void {
+    if (charge === undefined) this.charges.delete(key);
+    else this.charges.set(key, charge);
+  }
+
+  /** To be called after each revision. A key that a queue rewrites by itself keeps its charge. */
+  forgetDeleted(): void {
+    for (const key of this.charges.keys()) if (this.versions.get(key) === null) this.charges.delete(key);
+  }
+
+  /** A revoked token is charged for nothing, so a later token of the same name starts at zero. */
+  forgetOwner(owner: string): void {
+    for (const [key, charge] of this.charges) if (charge.owner === owner) this.charges.delete(key);
+  }
+
+  usedBy(token: Asker): Used {
+    const keys = [...this.charges].filter(([, charge]) => countsFor(token, charge));
+    return sizeOf(keys.map(([key]) => this.versions.get(key)));
+  }
+
+  /** True if the events add to the token's usage and leave it above its quota. */
+  exceeds(writer: Asker, events: readonly PlainEvent[]): boolean {
+    const used = this.usedBy(writer);
+    const replaced = events.filter(({ key }) => countsFor(writer, this.charges.get(key)));
+    const written = events.filter(({ key }) => countsFor(writer, chargeFor(writer, key)));
+    const removed = sizeOf(replaced.map(({ before }) => before));
+    const added = sizeOf(written.map(({ after }) => after));
+    const factor = events.every(({ key, after }) => after === null || isWorkerKey(key)) ? 2 : 1;
+    const isOver = (unit: keyof Used, max: number): boolean =>
+      max > 0 && added[unit] > removed[unit] && used[unit] - removed[unit] + added[unit] > max * factor;
+    return isOver('keys', writer.quota.maxKeys) || isOver('bytes', writer.quota.maxBytes);
+  }
+}
+
+function chargeFor(writer: Asker | null, key: string): Charge | undefined {
+  const range = writer?.writable.rangeWith(Buffer.from(key, 'latin1'));
+  return writer === null || range === undefined ? undefined : { owner: writer.owner, range };
+}
+
+/** A key counts only while the token may still write somewhere in the range through which it wrote the key. */
+function countsFor(token: Asker, charge: Charge | undefined): boolean {
+  return charge?.owner === token.owner && token.writable.meets(charge.range);
+}
+
+function sizeOf(entries: readonly (PlainEntry | null)[]): Used {
+  const present = entries.filter((entry) => entry !== null);
+  const bytes = present.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
+  return { keys: present.length, bytes };
+}
+
+function isWorkerKey(key: string): boolean {
+  const [top, queues, queue, kind = '', ...rest] = key.split('/');
+  return (
+    top === 'kvd' && queues === 'queue' && queue !== '' && WORKER_KINDS.includes(kind) && rest.length > 0
+  );
+}

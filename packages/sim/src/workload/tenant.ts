@@ -1,0 +1,104 @@
+/**
+ * A tenant: a token with a quota. It writes keys, journal entries and jobs until it is refused, and deletes some again.
+ * Tenants overwrite each other's keys, while an admin changes their quotas and permissions. The reference
+ * (plain-quotas.ts) knows which writes must be refused, and how much each token uses after each slot.
+ */
+import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/protocol';
+import type { Random } from '../run/random.js';
+import type { End } from './caller.js';
+import { bytes } from './keys.js';
+import { keyed, resultOf, type Task } from './requests.js';
+import { always } from './transactions.js';
+
+const QUEUE = 'tenants';
+const QUEUE_PREFIX = `kvd/queue/${QUEUE}/`;
+const PREFIXES = ['own/', 'shared/', QUEUE_PREFIX, 'kvd/journal/tenants/'] as const;
+const REFUSALS = [
+  'KVD_FORBIDDEN',
+  'KVD_UNAUTHENTICATED',
+  'KVD_LEVEL_TOO_LOW',
+  'KVD_LEASE_NOT_FOUND',
+  'KVD_NOT_AN_INTEGER',
+  'KVD_BAD_REQUEST',
+] as const;
+
+export function performTenant({ caller, index, random, ttlMs = 0, done }: Task): void {
+  // A tenant takes long, so the client begins its next operation now.
+  done();
+  const origin = NO_ORIGIN;
+  const name = `tenant-${index}`;
+  const token = tokenIdOf(name);
+  let sent = 0;
+
+  const rights = { admin: false, grants: grantsOf(PREFIXES), endsMs: 0, rate: 0 };
+  asAdmin({ type: 'token-create', origin, name, token, rights, quota: drawQuota(random) }, (outcome) => {
+    if (outcome !== 'ok') return;
+    asAdmin({ type: 'auth-enable', origin, name: 'root', token: tokenIdOf('root') }, () =>
+      asTenant({ type: 'lease-grant', origin, ttlMs }, (_, response) => {
+        const lease = resultOf(response, 'lease')?.lease;
+        if (lease !== undefined) step(lease, random.integer(8, 30));
+      }),
+    );
+  });
+
+  function step(lease: number, left: number): void {
+    if (caller.isRetired) return;
+    if (left === 0) {
+      if (random.chance(0.5)) asAdmin({ type: 'token-revoke', origin, name }, () => undefined);
+      return;
+    }
+    const next = (): void => caller.clock.after(random.between(0, ttlMs / 20), () => step(lease, left - 1));
+    if (random.chance(0.12)) asAdmin(drawChange(random, name), next);
+    else asTenant(drawWrite(random, `${index}.${sent}`, lease), next);
+  }
+
+  function asAdmin(command: Command, end: End): void {
+    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS }, end);
+  }
+
+  function asTenant(command: Command, end: End): void {
+    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS, token }, end);
+  }
+}
+
+function grantsOf(prefixes: readonly string[]): Grant[] {
+  return prefixes.map((prefix) => ({ access: 'write', prefix: bytes(prefix) }));
+}
+
+function drawQuota(random: Random) {
+  return { maxKeys: random.pick([0, 2, 4, 8]), maxBytes: random.pick([0, 150, 400, 900]), rateBytes: 0 };
+}
+
+/** Another quota, or other permissions: fewer prefixes, or only a part of one. */
+function drawChange(random: Random, name: string): Command {
+  const [origin, limits] = [NO_ORIGIN, { endsMs: null, rate: null }];
+  if (random.chance(0.5)) return { type: 'token-limit', origin, name, limits, quota: drawQuota(random) };
+  const grants = grantsOf(random.sample([...PREFIXES, 'shared/1'], 4));
+  return { type: 'token-update', origin, name, rights: { admin: false, grants, ...limits } };
+}
+
+/** `unique` is in no other write of the run, so that the judge of journals can tell entries apart. */
+function drawWrite(random: Random, unique: string, lease: number): Command {
+  const origin = NO_ORIGIN;
+  const key = `${random.pick(['own', 'shared', 'shared'])}/${random.integer(0, 4)}`;
+  const value = unique + '.'.repeat(random.pick([0, 10, 60, 200]));
+  const txn = (...operations: TxnOperation[]): Command => ({ type: 'txn', origin, ...always(...operations) });
+  const job = `job-${random.integer(0, 2)}`;
+  const writes: readonly (() => Command)[] = [
+    () => ({ type: 'put', origin, key: bytes(key), value: bytes(value) }),
+    () => ({ type: 'put', origin, key: bytes(key), value: bytes(value) }),
+    () => ({ type: 'delete', origin, key: bytes(key) }),
+    () => txn(op.put(key, value, { lease }), op.add('shared/sum', 995)),
+    () => txn(op.deleteRange({ prefix: 'own/' }), op.put('shared/0', value)),
+    () => txn(op.append(QUEUE, value)),
+    () => txn(op.enqueue(QUEUE, value, { id: job, delayMs: random.pick([0, 0, 300]) })),
+    () => txn(op.put(`${QUEUE_PREFIX}worker/${lease.toString(16)}`, '{"room":2}', { lease })),
+    () => txn(op.moveJob(QUEUE, job, random.pick(['done', 'failed', 'waiting']), { value })),
+  ];
+  // The lease ends the schedule, which would otherwise keep the run from becoming quiet.
+  if (random.chance(0.95)) return random.pick(writes)();
+  return txn(
+    op.put(`${QUEUE_PREFIX}schedule/${unique}`, '{"everyMs":900}', { lease }),
+    op.put(`${QUEUE_PREFIX}scheduled/${unique}`, JSON.stringify(value), { lease }),
+  );
+}
