@@ -3,6 +3,7 @@ import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } 
 import type { ReplicaApi } from '@kvd/replica';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
+import type { KeyRange } from './kv/ranges.js';
 import type { Headers } from './services/identity.js';
 
 /** Sends requests with the rights of one token. It never rejects: an error is a response. */
@@ -27,6 +28,14 @@ export interface KeysHash {
   readonly hash: string;
   readonly revision: Revision;
   readonly compactRevision: Revision;
+}
+
+/** What a revision did to one key. */
+export interface KeyChange {
+  readonly type: 'put' | 'delete';
+  readonly key: Uint8Array;
+  /** True if the key existed before the change. */
+  readonly hadPrevious: boolean;
 }
 
 /** Logins with a name and a password. Of those who send too many, some are refused with KVD_OVERLOADED. */
@@ -85,6 +94,11 @@ export interface EtcdPorts {
    * @throws KvdError
    */
   hashKeys(revision: Revision | null, isWanted: () => boolean): Promise<KeysHash>;
+  /**
+   * What a revision did to the keys of a range, in order, even if it is the compact revision. It checks no permissions.
+   * Null: this replica does not know all of it.
+   */
+  keyChangesAt(query: KeyRange & { readonly revision: Revision }): Promise<readonly KeyChange[] | null>;
   /** The URL of the replica with this address. */
   peerUrlOf(address: string): string;
   /** URLs of the etcd API of a member; none: it has none, or it is not known. */

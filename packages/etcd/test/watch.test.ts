@@ -76,7 +76,12 @@ function streamWith(answerTo: (request: Request) => Promise<Response>): {
     watch: (sink: WatchSink, id: number, { fromRevision }: WatchRequest) =>
       void opened.push({ sink, id, fromRevision }),
   });
-  const ports = { replica, onWatch: () => undefined } as unknown as EtcdPorts;
+  // This replica no longer knows what its compact revision did, as after a restart.
+  const ports = {
+    replica,
+    onWatch: () => undefined,
+    keyChangesAt: () => Promise.resolve(null),
+  } as unknown as EtcdPorts;
   const [method] = WATCHES;
   if (method?.kind !== 'stream') throw new Error('a watch is a stream');
   const answers = {
@@ -107,16 +112,14 @@ test('a watch that is cancelled while it reads the past stays cancelled', async 
     version: 1,
     lease: 0,
   };
-  const { conversation, told, opened } = streamWith(({ type }) =>
-    type === 'scan' ? read : Promise.resolve({ type: 'entry', entry, revision: 5 }),
-  );
+  const { conversation, told, opened } = streamWith(() => read);
   conversation.onMessage(
     request({ create_request: { key: Buffer.from('a'), start_revision: 6, watch_id: 3 } }),
   );
   t.match(opened, [{ fromRevision: 5 }]);
   opened[0]?.sink.tell(opened[0].id, { ...COMPACTED, resumeRevision: 6 });
   conversation.onMessage(request({ cancel_request: { watch_id: 3 } }));
-  answer({ type: 'page', revision: 5, entries: [entry], count: 1, next: null });
+  answer({ type: 'entry', entry, revision: 5 });
   for (let i = 0; i < 5; i += 1) await new Promise(setImmediate);
   t.equal(opened.length, 1, 'the replica is not asked again');
   t.match(told, [
@@ -124,6 +127,45 @@ test('a watch that is cancelled while it reads the past stays cancelled', async 
     { watch_id: 3, canceled: true },
   ]);
   t.equal(told.length, 2);
+});
+
+test('where the compact revision is forgotten, only a key that outlived it can be watched from there', async (t) => {
+  const key = Buffer.from('a');
+  const entry = { key, value: key, createRevision: 2, modRevision: 5, version: 2, lease: 0 };
+  const REFUSED = [{ created: true }, { canceled: true, compact_revision: 7 }];
+  const cases = [
+    [{}, entry, [{ created: true }, { events: [{ type: 0, kv: { mod_revision: 6 } }] }]],
+    [{ prev_kv: true }, { ...entry, modRevision: 4 }, [{ created: true }]],
+    [{ prev_kv: true }, entry, REFUSED],
+    [{ range_end: Buffer.from('b') }, entry, REFUSED],
+    [{}, null, REFUSED],
+  ] as const;
+  for (const [fields, found, expected] of cases) {
+    const { conversation, told, opened } = streamWith(async () => ({
+      type: 'entry',
+      entry: found,
+      revision: 5,
+    }));
+    conversation.onMessage(request({ create_request: { key, start_revision: 6, ...fields } }));
+    opened[0]?.sink.tell(opened[0].id, { ...COMPACTED, resumeRevision: 6 });
+    await until(() => told.length > 0, 'the watch to be created');
+    t.match(told, expected);
+    t.equal(told.length, expected.length);
+    t.strictSame(
+      opened.map(({ fromRevision }) => fromRevision),
+      expected === REFUSED ? [5] : [5, 6],
+    );
+  }
+});
+
+test('a watch that starts in the future is told of no revision that the replica has not reached', (t) => {
+  const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
+  const create_request = { key: Buffer.from('a'), start_revision: 1_000_001, progress_notify: true };
+  conversation.onMessage(request({ create_request }));
+  opened[0]?.sink.tell(opened[0].id, { type: 'created', revision: 999_999 });
+  opened[0]?.sink.tell(opened[0].id, { type: 'progress', revision: 999_999, behind: false });
+  t.equal(told.length, 1);
+  t.end();
 });
 
 test('a watch that is cancelled before it has begun has its two answers', (t) => {

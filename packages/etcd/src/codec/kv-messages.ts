@@ -74,6 +74,8 @@ export const RangeResponse = response({
   count: whole(4),
 });
 
+export const RangeStreamResponse = define({ range_response: message(1, RangeResponse) });
+
 export const PutRequest = define({
   key: bytes(1),
   value: bytes(2),

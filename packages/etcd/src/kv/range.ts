@@ -1,21 +1,53 @@
 /** Answers the call Range: which entries, in which order, and how many there are in all. */
 import type { Consistency, Entry, Revision } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
-import type { KeyValue, RangeRequest, RangeResponse } from '../codec/kv-messages.js';
+import type { KeyValue, RangeRequest, RangeResponse, ResponseHeader } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
-import { etcdRevision, leaseIdOf } from '../services/identity.js';
+import { etcdRevision, kvdRevision, leaseIdOf } from '../services/identity.js';
 import { status } from '../services/status.js';
 import { isOneKey, NO_BYTES, rangeOf } from './ranges.js';
-import { type Found, readKey, readRange } from './reads.js';
+import { type Found, presentRevision, readKey, readRange } from './reads.js';
 
-const ORDER = { none: 0, ascending: 1, descending: 2 } as const;
-const TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } as const;
+export const ORDER = { none: 0, ascending: 1, descending: 2 } as const;
+export const TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } as const;
 
 /** @throws StatusError */
 export function checkRange(request: RangeRequest): void {
   rangeOf(request);
   if (request.sort_order > ORDER.descending || request.sort_target > TARGET.value)
     throw status('invalidSort');
+}
+
+/** @throws StatusError */
+export async function range(caller: Caller, request: RangeRequest): Promise<DraftOf<typeof RangeResponse>> {
+  checkRange(request);
+  const { found, header } = await readAsRequested(caller, request, (at, consistency) =>
+    findRange(caller, request, at, consistency),
+  );
+  return { header, ...rangeResponse(found, request) };
+}
+
+/**
+ * Runs a read at the revision and with the consistency that the request asks for, and makes its header.
+ *
+ * The keys of a past revision never change, but the rest of the answer does: the header names the present revision, and
+ * the revision may be compacted or the permission revoked. So that read is linearizable, too, unless it is serializable.
+ */
+export async function readAsRequested<Result extends { readonly revision: Revision }>(
+  caller: Caller,
+  { revision, serializable }: RangeRequest,
+  read: (at: Revision | null, consistency: Consistency) => Promise<Result>,
+): Promise<{ readonly found: Result; readonly header: DraftOf<typeof ResponseHeader> }> {
+  const consistency = serializable ? 'stale' : 'linearizable';
+  if (revision <= 0) {
+    const found = await read(null, consistency);
+    return { found, header: caller.headers.at(found.revision) };
+  }
+  const [present, found] = await Promise.all([
+    presentRevision(caller, consistency),
+    read(kvdRevision(revision), consistency),
+  ]);
+  return { found, header: caller.headers.at(Math.max(present, found.revision)) };
 }
 
 /** Reads what the request asks for, after the revision `at`; null: now. */
@@ -39,7 +71,7 @@ export async function findRange(
     caller,
     {
       ...rangeOf(request),
-      limit: readsAll ? 0 : request.limit,
+      limit: readsAll ? 0 : Math.max(0, request.limit),
       keysOnly: request.keys_only && request.sort_target !== TARGET.value,
       countOnly: request.count_only && !readsAll,
       reverse: !readsAll && request.sort_order === ORDER.descending,
@@ -80,7 +112,7 @@ export function keyValue(entry: Entry, keysOnly = false): DraftOf<typeof KeyValu
   };
 }
 
-function hasFilters(request: RangeRequest): boolean {
+export function hasFilters(request: RangeRequest): boolean {
   return (
     request.min_mod_revision !== 0 ||
     request.max_mod_revision !== 0 ||

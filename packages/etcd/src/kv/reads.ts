@@ -15,7 +15,7 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { Asker, Caller } from '../ports.js';
-import { status, statusOf } from '../services/status.js';
+import { isStatus, status, statusOf } from '../services/status.js';
 import { inTurn } from './long-answers.js';
 import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
 
@@ -31,6 +31,7 @@ export interface Found {
 type RangeQuery = KeyRange & Partial<Pick<ScanRequest, 'limit' | 'keysOnly' | 'countOnly' | 'reverse'>>;
 /** Requests without their time-out, which is the caller's. */
 type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
+type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
 export type Success<Type> = Extract<Response | CommandResult, { type: Type }>;
 
 const WHOLE = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
@@ -53,17 +54,45 @@ export async function read<Type extends Response['type']>(
 }
 
 /**
- * Reads something that never changes, such as a past revision. The state of this replica will do if it is new
- * enough. Otherwise this waits until it is.
+ * Sends a read with the given consistency. Without one, a read of the present is linearizable, and a read of a past
+ * revision is local if this replica has reached it. That is right only if the caller has learned the revision from a
+ * linearizable read or from a change of its own, and not from the client.
  */
-function readPast<Type extends Response['type']>(
+async function readAt<Type extends Response['type']>(
   caller: Caller,
-  request: Untimed<Extract<Request, { type: 'get' | 'scan' }>>,
+  request: WithoutConsistency<Untimed<Extract<Request, { type: 'get' | 'scan' }>>>,
   type: Type,
+  consistency?: Consistency,
 ): Promise<Success<Type>> {
-  return read(caller, { ...request, consistency: 'stale' }, type).catch(() =>
-    read(caller, { ...request, consistency: 'linearizable' }, type),
-  );
+  if (consistency === undefined && request.revision !== 0) {
+    try {
+      return await read(caller, { ...request, consistency: 'stale' }, type);
+    } catch (error) {
+      if (isStatus(error, 'compacted')) throw error;
+    }
+  }
+  return read(caller, { ...request, consistency: consistency ?? 'linearizable' }, type);
+}
+
+/**
+ * Repeats a read whose revision was chosen here and compacted before the read ended. The client asked for the present,
+ * which is never compacted. `isFinal` tells an error that is about a revision that the client named.
+ * @throws StatusError
+ */
+export async function retryIfCompacted<Answer>(
+  caller: Caller,
+  attempt: () => Promise<Answer>,
+  isFinal: (error: unknown) => boolean = () => false,
+): Promise<Answer> {
+  const endMs = performance.now() + caller.timeoutMs;
+  for (;;) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!isStatus(error, 'compacted') || isFinal(error)) throw error;
+      if (caller.isGone() || performance.now() >= endMs) throw status('timedOut');
+    }
+  }
 }
 
 /** Reads one key after a revision; null: now. Revision 0 is the state before the first change. */
@@ -71,26 +100,32 @@ export async function readKey(
   caller: Caller,
   key: Uint8Array,
   revision: Revision | null,
-  consistency: Consistency = 'linearizable',
+  consistency?: Consistency,
 ): Promise<{ readonly entry: Entry | null; readonly revision: Revision }> {
   if (revision !== 0)
-    return (revision === null ? read : readPast)(
-      caller,
-      { type: 'get', consistency, key, revision: revision ?? 0 },
-      'entry',
-    );
-  if ((await readLimits(caller, key)).compactRevision > 0) throw status('compacted');
+    return readAt(caller, { type: 'get', key, revision: revision ?? 0 }, 'entry', consistency);
+  if ((await readLimits(caller, key, consistency ?? 'stale')).compactRevision > 0) throw status('compacted');
   return { entry: null, revision };
 }
 
 /** The present revision, and the compacted one. To learn them, any key will do that the token may read. */
-export function readLimits(caller: Caller, key: Uint8Array): Promise<Success<'history'>> {
+export function readLimits(
+  caller: Caller,
+  key: Uint8Array,
+  consistency: Consistency = 'linearizable',
+): Promise<Success<'history'>> {
   const start = { revision: 0, index: 0 };
-  return read(
-    caller,
-    { type: 'history', consistency: 'linearizable', ...rangeOfKey(key), start, limit: 1 },
-    'history',
-  );
+  return read(caller, { type: 'history', consistency, ...rangeOfKey(key), start, limit: 1 }, 'history');
+}
+
+/** Reads the first page of a range that is not empty, now or after a revision above 0. */
+export function readPage(
+  caller: Caller,
+  query: RangeQuery,
+  at: Revision | null,
+  consistency?: Consistency,
+): Promise<Success<'page'>> {
+  return readAt(caller, { type: 'scan', ...WHOLE, ...query, revision: at ?? 0 }, 'page', consistency);
 }
 
 /** Reads a range, as readKey() does a key. All pages are of one revision. */
@@ -98,22 +133,24 @@ export async function readRange(
   caller: Caller,
   query: RangeQuery,
   at: Revision | null,
-  consistency: Consistency = 'linearizable',
+  consistency?: Consistency,
 ): Promise<Found> {
   if (at === 0 || isEmpty(query)) {
     const { revision } = await readKey(caller, query.from, at, consistency);
     return { entries: [], count: 0, revision };
   }
-  const first = { type: 'scan', consistency, ...WHOLE, ...query, revision: at ?? 0 } as const;
-  const page = await (at === null ? read : readPast)(caller, first, 'page');
-  const { revision, entries, count, next } = page;
-  // Revision 0 would mean the present state.
-  if (next === null || revision === 0) return { entries, count, revision };
-  return inTurn(caller, () => readRest(caller, first, page));
+  const readAll = async (): Promise<Found> => {
+    const page = await readPage(caller, query, at, consistency);
+    const { revision, entries, count, next } = page;
+    // Revision 0 would mean the present state.
+    if (next === null || revision === 0) return { entries, count, revision };
+    return inTurn(caller, () => readRest(caller, { ...WHOLE, ...query }, page));
+  };
+  return at === null ? retryIfCompacted(caller, readAll) : readAll();
 }
 
 /** Reads the pages after the first one. `query` asked for the first one. */
-async function readRest(caller: Caller, query: Untimed<ScanRequest>, first: Success<'page'>): Promise<Found> {
+async function readRest(caller: Caller, query: Required<RangeQuery>, first: Success<'page'>): Promise<Found> {
   const { from, to, countOnly, reverse } = query;
   const { revision } = first;
   const { asker } = caller;
@@ -131,8 +168,8 @@ async function readRest(caller: Caller, query: Untimed<ScanRequest>, first: Succ
     const left = query.limit === 0 ? 0 : query.limit - count;
     // Once there are enough entries, the others are only counted.
     const isCounted = countOnly || (query.limit > 0 && left <= 0);
-    const next = { ...query, ...rest, revision, countOnly: isCounted, limit: isCounted ? 0 : left };
-    page = await readPast(caller, next, 'page');
+    const next = { ...query, ...rest, countOnly: isCounted, limit: isCounted ? 0 : left };
+    page = await readPage(caller, next, revision);
     for (const entry of page.entries) entries.push(entry);
     count += page.count;
   }
@@ -143,9 +180,24 @@ async function readRest(caller: Caller, query: Untimed<ScanRequest>, first: Succ
   return { entries, count, revision };
 }
 
-/** The revision of the present state, as a linearizable read sees it. Every token may read this key. */
-export async function presentRevision(caller: Caller): Promise<Revision> {
-  return (await readKey(caller, SMALLEST_KEY, null)).revision;
+/** Counts all keys of a range, given how many of them lie before `restFrom`. */
+export async function countAfterPage(
+  caller: Caller,
+  range: KeyRange,
+  revision: Revision,
+  { count, restFrom }: { readonly count: number; readonly restFrom: Uint8Array },
+): Promise<number> {
+  const rest = { from: restFrom, to: range.to };
+  const total =
+    counts.get(caller.asker)?.get(nameOf(revision, range)) ??
+    count + (await readRange(caller, { ...rest, countOnly: true }, revision)).count;
+  rememberCount(caller.asker, nameOf(revision, rest), total - count);
+  return total;
+}
+
+/** The revision of the present state. Every token may read this key. */
+export async function presentRevision(caller: Caller, consistency?: Consistency): Promise<Revision> {
+  return (await readKey(caller, SMALLEST_KEY, null, consistency)).revision;
 }
 
 /**
@@ -155,15 +207,12 @@ export async function presentRevision(caller: Caller): Promise<Revision> {
  */
 export async function checkReadable(caller: Caller, ranges: readonly KeyRange[]): Promise<void> {
   if (caller.token === NO_TOKEN) return;
-  const first = {
-    type: 'scan',
-    consistency: 'stale',
-    ...WHOLE,
-    limit: 1,
-    keysOnly: true,
-    revision: 0,
-  } as const;
-  for (const range of ranges) if (!isEmpty(range)) await readPast(caller, { ...first, ...range }, 'page');
+  for (const range of ranges) {
+    if (isEmpty(range)) continue;
+    const query = { ...range, limit: 1, keysOnly: true };
+    // This replica may not have heard yet of a permission that was granted.
+    await readPage(caller, query, null, 'stale').catch(() => readPage(caller, query, null));
+  }
 }
 
 /**

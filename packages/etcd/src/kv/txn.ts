@@ -12,6 +12,7 @@
  */
 import {
   type Compare as KvdCompare,
+  type Consistency,
   type Entry,
   ETCD_LEVEL,
   KEY_BYTES_MAX,
@@ -32,20 +33,32 @@ import type {
 } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision, leaseNumberOf } from '../services/identity.js';
-import { status } from '../services/status.js';
+import { isStatus, status, StatusError } from '../services/status.js';
 import { guardsOf, holdsFor } from './compares.js';
 import { checkRange, findRange } from './range.js';
 import { holds, isEmpty, isOneKey, type KeyRange, rangeOf, without } from './ranges.js';
-import { checkReadable, type Found, presentRevision, readKey, readRange } from './reads.js';
+import { checkReadable, type Found, presentRevision, readKey, readRange, retryIfCompacted } from './reads.js';
 import { Answers, operationsOf, type Outcome, type Path, type Step } from './txn-answers.js';
 import { readAfterChange, transact } from './writes.js';
 
 export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
   checkTxn(request);
-  const done = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
-  const reading = new Answers(caller, done).ofPath(done.path);
-  const answers = await (done.changed ? readAfterChange(reading) : reading);
-  return { ...answers, header: caller.headers.at(done.revision) };
+  // An attempt that has changed something never fails as compacted (readAfterChange), so no change is done twice.
+  const attempt = async (): Promise<TxnResponseDraft> => {
+    const done = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
+    const reading = new Answers(caller, done).ofPath(done.path);
+    const answers = await (done.changed ? readAfterChange(reading) : reading);
+    return { ...answers, header: caller.headers.at(done.revision) };
+  };
+  return retryIfCompacted(caller, attempt, (error) => error instanceof RequestedRevisionCompacted);
+}
+
+/** A revision that the client has named is compacted, so another attempt would fail, too. */
+class RequestedRevisionCompacted extends StatusError {
+  constructor() {
+    const { code, message } = status('compacted');
+    super(code, message);
+  }
 }
 
 function isReadOnly({ success, failure }: TxnRequest): boolean {
@@ -54,9 +67,18 @@ function isReadOnly({ success, failure }: TxnRequest): boolean {
   );
 }
 
+/** As in etcd, a transaction is answered from local state if it has nothing but serializable ranges. */
+function consistencyOf({ success, failure }: TxnRequest): Consistency {
+  const operations = [...success, ...failure];
+  const isSerializable =
+    operations.length > 0 && operations.every((each) => each.request_range?.serializable);
+  return isSerializable ? 'stale' : 'linearizable';
+}
+
 async function readOnly(caller: Caller, request: TxnRequest): Promise<Outcome> {
-  const revision = await presentRevision(caller);
-  const judge = new ConditionJudge(caller, revision);
+  const consistency = consistencyOf(request);
+  const revision = await presentRevision(caller, consistency);
+  const judge = new ConditionJudge(caller, revision, consistency);
   const path = await judge.pathOf(request);
   return { path, revision, changed: false, deleted: [], past: judge.past };
 }
@@ -96,7 +118,7 @@ async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome
 async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const endMs = performance.now() + caller.timeoutMs;
   while (performance.now() < endMs) {
-    const judge = new ConditionJudge(caller, await presentRevision(caller));
+    const judge = new ConditionJudge(caller, await presentRevision(caller), 'linearizable');
     const path = await judge.pathOf(request);
     const writes = writesOf(operationsOf(path), judge.kept);
     const { succeeded, revision, results } = await transact(caller, judge, writes.operations);
@@ -121,6 +143,7 @@ function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
 class ConditionJudge {
   readonly #caller: Caller;
   readonly #revision: Revision;
+  readonly #consistency: Consistency;
   readonly compares: KvdCompare[] = [];
   readonly ranges: RangeCompare[] = [];
   /** The values that were read for puts that keep something. */
@@ -128,8 +151,9 @@ class ConditionJudge {
   /** The answers that show past revisions. */
   readonly past = new Map<RangeRequest, Found>();
 
-  constructor(caller: Caller, revision: Revision) {
+  constructor(caller: Caller, revision: Revision, consistency: Consistency) {
     this.#caller = caller;
+    this.#consistency = consistency;
     this.#revision = revision;
   }
 
@@ -165,11 +189,15 @@ class ConditionJudge {
     return holdsFor(compare, entries);
   }
 
-  #readPast(range: RangeRequest): Promise<Found> {
+  async #readPast(range: RangeRequest): Promise<Found> {
     const revision = kvdRevision(range.revision);
-    if (revision < 0) throw status('compacted');
+    if (revision < 0) throw new RequestedRevisionCompacted();
     if (revision > this.#revision) throw status('futureRevision');
-    return findRange(this.#caller, range, revision);
+    try {
+      return await findRange(this.#caller, range, revision, this.#consistency);
+    } catch (error) {
+      throw isStatus(error, 'compacted') ? new RequestedRevisionCompacted() : error;
+    }
   }
 
   async #keep(put: PutRequest): Promise<void> {

@@ -3,8 +3,15 @@ import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { encodeHeaders } from '../http2/hpack.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
 import type { Caller } from '../ports.js';
-import type { Conversation, Method, StreamMethod, UnaryMethod } from '../services/method.js';
+import type {
+  Conversation,
+  Method,
+  ServerStreamMethod,
+  StreamMethod,
+  UnaryMethod,
+} from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
+import { noteRefusal } from './callers.js';
 import { encodeMessage, FRAME_HEADER_BYTES, FrameReader, sealFrame } from './grpc-frames.js';
 import { Pile } from './pile.js';
 import type { StateAnswer } from './state-answers.js';
@@ -102,10 +109,10 @@ export class Page implements StreamHandler {
   }
 }
 
-/** A call with one message, and one answer. */
+/** A call with one request, and one response or a stream of them. */
 export class Question implements StreamHandler {
   readonly #stream: Stream;
-  readonly #method: UnaryMethod;
+  readonly #method: UnaryMethod | ServerStreamMethod;
   readonly #caller: Caller;
   readonly #share: Share;
   readonly #fail: Fail;
@@ -114,7 +121,13 @@ export class Question implements StreamHandler {
   #upload: Upload | null = null;
   #message: Buffer | null = null;
 
-  constructor(stream: Stream, method: UnaryMethod, caller: Caller, share: Share, fail: Fail) {
+  constructor(
+    stream: Stream,
+    method: UnaryMethod | ServerStreamMethod,
+    caller: Caller,
+    share: Share,
+    fail: Fail,
+  ) {
     this.#stream = stream;
     this.#method = method;
     this.#caller = caller;
@@ -156,12 +169,40 @@ export class Question implements StreamHandler {
   async #answer(): Promise<void> {
     const method = this.#method;
     if (this.#message === null) throw new StatusError(CODE.internal, 'the call has no message');
-    const response = await method.answer(this.#caller, method.request.decode(this.#message));
+    const request = method.request.decode(this.#message);
+    if (method.kind === 'server-stream') {
+      const responses = method.answer(this.#caller, request)[Symbol.asyncIterator]();
+      // Only until its first response does the call count as under way: a slow reader must not hold up other calls.
+      void this.#sendStream(await responses.next(), responses);
+      return;
+    }
+    const response = await method.answer(this.#caller, request);
     this.#stream.sendAll(
       HEADERS,
       sealFrame(method.response.encode(response, FRAME_HEADER_BYTES)),
       TRAILERS_OK,
     );
+  }
+
+  /** Asks for each further response only when flow control has let most of the earlier ones leave. */
+  async #sendStream(first: IteratorResult<unknown>, rest: AsyncIterator<unknown>): Promise<void> {
+    const stream = this.#stream;
+    stream.sendHeaders(HEADERS, false);
+    try {
+      for (let next = first; next.done !== true; next = await rest.next()) {
+        stream.sendData(sealFrame(this.#method.response.encode(next.value, FRAME_HEADER_BYTES)));
+        await drained(stream);
+        if (stream.isClosed) {
+          await rest.return?.();
+          return;
+        }
+      }
+      stream.end(TRAILERS_OK);
+    } catch (thrown) {
+      const error = asStatus(thrown);
+      noteRefusal(this.#caller.ports, this.#caller, `/${this.#method.name}`, error);
+      stream.end(trailersOf(error));
+    }
   }
 }
 
@@ -264,6 +305,17 @@ export class Talk implements StreamHandler {
     this.#endUpload();
     this.#stream.end(error === null ? TRAILERS_OK : trailersOf(error));
   }
+}
+
+/** Resolves when the client has read most of what it was sent, or the stream is closed. */
+function drained(stream: Stream): Promise<void> {
+  return new Promise((resolve) => {
+    const cancel = stream.whenClosed(resolve);
+    stream.whenRead(() => {
+      cancel();
+      resolve();
+    });
+  });
 }
 
 /** Names and tokens are short, and strangers can send nothing else. */

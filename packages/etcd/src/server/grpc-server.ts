@@ -83,9 +83,9 @@ export class GrpcServer {
       const share = method.isForAll ? uploads.strangers : uploads.known;
       const begin = (caller: Caller): StreamHandler => {
         if (!method.isForAll) connection.know();
-        return method.kind === 'unary'
-          ? new Question(stream, method, caller, share, fail)
-          : new Talk(stream, method, caller, share);
+        return method.kind === 'stream'
+          ? new Talk(stream, method, caller, share)
+          : new Question(stream, method, caller, share, fail);
       };
       const judge = (caller: Caller) => (method.isForAll ? null : callers.refusalOf(socket, caller.token));
       const refusal = found instanceof Promise ? found.then(judge, asStatus) : judge(found);

@@ -10,7 +10,7 @@ import { KvdError } from '@kvd/protocol';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { fromJson, toJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';
-import type { Method, StreamMethod } from '../services/method.js';
+import type { StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, StatusError } from '../services/status.js';
 import { noteRefusal } from './callers.js';
 import type { ServerMeans } from './grpc-server.js';
@@ -55,13 +55,15 @@ export class JsonGateway {
     clientTracking: false,
     maxPayload: JSON_BYTES_MAX,
   });
-  readonly #methods: ReadonlyMap<string, Method>;
+  readonly #methods: ReadonlyMap<string, UnaryMethod | StreamMethod>;
   readonly #means: ServerMeans;
   readonly #metrics: () => Promise<string>;
 
   constructor(means: ServerMeans, metrics: () => Promise<string>, times: Partial<typeof TIMES> = TIMES) {
     this.#methods = new Map(
-      means.methods.filter(({ path }) => path !== '').map((method) => [method.path, method]),
+      means.methods.flatMap((method) =>
+        method.kind === 'server-stream' || method.path === '' ? [] : [[method.path, method]],
+      ),
     );
     this.#means = means;
     this.#metrics = metrics;
@@ -134,7 +136,7 @@ export class JsonGateway {
   }
 
   /** @throws StatusError */
-  #methodAt(path: string): Method {
+  #methodAt(path: string): UnaryMethod | StreamMethod {
     const method = this.#methods.get(path.replace(OLD_PATH, '/v3/'));
     if (method === undefined) throw new StatusError(CODE.notFound, `there is no ${path}`);
     return method;

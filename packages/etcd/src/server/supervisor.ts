@@ -2,14 +2,16 @@
  * Does what all calls have in common, whatever carries them: completes the header of the answer, counts the call under the
  * names of etcd's metrics, and tells clients that ask for a leader when there is none.
  */
-import type { EtcdPorts } from '../ports.js';
-import type { Method, StreamMethod, UnaryMethod } from '../services/method.js';
+import type { Caller, EtcdPorts } from '../ports.js';
+import type { Method, ServerStreamMethod, StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, type StatusError } from '../services/status.js';
 import { noteRefusal } from './callers.js';
 
 /** Streams outlast an election, as in etcd: to open them again costs more than to refuse a call. */
 const LEADERLESS_MS = 2_500;
 const LOOK_MS = 250;
+
+const GRPC_TYPES = { unary: 'unary', 'server-stream': 'server_stream', stream: 'bidi_stream' } as const;
 
 /** The calls of one method. */
 interface Counts {
@@ -32,11 +34,20 @@ export class Supervisor {
 
   supervise(method: Method): Method {
     const [service, name] = method.name.split('/');
-    const type = method.kind === 'unary' ? 'unary' : 'bidi_stream';
-    const labels = `grpc_method="${name}",grpc_service="${service}",grpc_type="${type}"`;
+    const labels = `grpc_method="${name}",grpc_service="${service}",grpc_type="${GRPC_TYPES[method.kind]}"`;
     const counts = { labels, started: 0, ended: {} };
     this.#counts.push(counts);
-    return method.kind === 'unary' ? this.#unary(method, counts) : this.#stream(method, counts);
+    switch (method.kind) {
+      case 'unary':
+        return this.#unary(method, counts);
+      case 'server-stream':
+        return {
+          ...method,
+          answer: (caller, request) => this.#serverStream(method, counts, caller, request),
+        };
+      case 'stream':
+        return this.#stream(method, counts);
+    }
   }
 
   /** The page /metrics. */
@@ -94,6 +105,28 @@ ${ended.join('')}`;
         }
       },
     };
+  }
+
+  async *#serverStream(
+    method: ServerStreamMethod,
+    counts: Counts,
+    caller: Caller,
+    request: unknown,
+  ): AsyncGenerator<unknown> {
+    counts.started += 1;
+    // It stays so if the client hangs up before the last response.
+    let code: number = CODE.canceled;
+    try {
+      if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
+      yield* method.answer(caller, request);
+      code = CODE.ok;
+    } catch (thrown) {
+      const error = asStatus(thrown, caller.token);
+      code = error.code;
+      throw error;
+    } finally {
+      countEnd(counts, code);
+    }
   }
 
   #stream(method: StreamMethod, counts: Counts): StreamMethod {

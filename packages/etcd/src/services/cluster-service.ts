@@ -42,9 +42,16 @@ const Member = define({
 const Members = response({ members: messages(2, Member) });
 
 export const CLUSTER = [
-  unary('etcdserverpb.Cluster/MemberList', '/v3/cluster/member/list', Empty, Members, (caller) => ({
-    members: membersOf(caller),
-  })),
+  unary(
+    'etcdserverpb.Cluster/MemberList',
+    '/v3/cluster/member/list',
+    define({ linearizable: bool(1) }),
+    Members,
+    async (caller, { linearizable }) => {
+      if (linearizable) await catchUp(caller);
+      return { members: membersOf(caller) };
+    },
+  ),
   unary(
     'etcdserverpb.Cluster/MemberAdd',
     '/v3/cluster/member/add',
@@ -70,7 +77,7 @@ export const CLUSTER = [
     Members,
     async (caller, { ID, peerURLs }) => {
       await checkAdmin(caller);
-      const { id, address } = memberOf(caller, ID);
+      const { id, address } = await memberOf(caller, ID);
       const addresses = peerURLs.map(addressIn);
       if (addresses.includes(address)) return { members: membersOf(caller) };
       const instead = `start replica ${id} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
@@ -83,7 +90,7 @@ export const CLUSTER = [
     ById,
     Members,
     async (caller, { ID }) => {
-      const { id } = memberOf(caller, ID);
+      const { id } = await memberOf(caller, ID);
       await askMembers(caller, { type: 'remove', replicaId: id });
       return { members: membersOf(caller).filter((member) => member.ID !== id) };
     },
@@ -94,7 +101,7 @@ export const CLUSTER = [
     ById,
     Members,
     async (caller, { ID }) => {
-      const { id, role } = memberOf(caller, ID);
+      const { id, role } = await memberOf(caller, ID);
       if (role !== 'learner') throw status('memberNotLearner');
       await askMembers(caller, { type: 'promote', replicaId: id });
       return { members: membersOf(caller) };
@@ -111,6 +118,11 @@ async function checkAdmin({ token, ports }: Caller): Promise<void> {
 /** Asks the leader for the members, after a change if there is one. @throws StatusError */
 async function askMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
   return (await read(caller, { type: 'members', change, plan: false, force: false }, 'members')).report;
+}
+
+/** Waits until this replica has applied what was acknowledged before the call. @throws StatusError */
+async function catchUp(caller: Caller): Promise<void> {
+  await presentRevision(caller);
 }
 
 /** HOST:PORT of a URL. */
@@ -141,8 +153,9 @@ function membersOf(
 }
 
 /** @throws StatusError when there is no such member */
-function memberOf({ ports }: Caller, id: Int64): Told {
-  const member = ports.replica.status().members.find((each) => each.id === id);
+async function memberOf(caller: Caller, id: Int64): Promise<Told> {
+  await catchUp(caller);
+  const member = caller.ports.replica.status().members.find((each) => each.id === id);
   if (member === undefined) throw status('memberNotFound');
   return member;
 }
@@ -263,7 +276,6 @@ export const MAINTENANCE = [
     '/v3/maintenance/downgrade',
     'install the older kvd on one replica after the other',
   ),
-  notOffered('etcdserverpb.KV/RangeStream', '', 'use Range'),
 ];
 
 /** A call that has no meaning in kvd. It says what to do instead. */
@@ -281,8 +293,8 @@ async function hashKeys(caller: Caller, revision: Revision | null): Promise<Keys
   if (role === 'witness')
     throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: ask another member');
   if (revision === null) return ports.hashKeys(null, () => true);
-  // A follower may not have heard of the revision yet. This waits until it has what the leader has.
-  if (revision > reached) await presentRevision(caller);
+  // A follower may not have heard of the revision yet.
+  if (revision > reached) await catchUp(caller);
   const endMs = performance.now() + caller.timeoutMs;
   return inTurn(caller, () => ports.hashKeys(revision, () => !caller.isGone() && performance.now() < endMs));
 }

@@ -1,7 +1,8 @@
 /** The service KV. */
 import { rangeOfKey } from '@kvd/protocol';
 import { define, type DraftOf, whole } from '../codec/message.js';
-import { checkRange, findRange, keyValue, rangeResponse } from '../kv/range.js';
+import { rangeStream } from '../kv/range-stream.js';
+import { keyValue, range } from '../kv/range.js';
 import { isEmpty, isOneKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { checkReadable, presentRevision, readKey, readLimits, readRange } from '../kv/reads.js';
 import { checkPut, keepsSomething, txn } from '../kv/txn.js';
@@ -14,26 +15,26 @@ import {
   PutResponse,
   RangeRequest,
   RangeResponse,
+  RangeStreamResponse,
   RequestOp,
   TxnRequest,
   TxnResponse,
 } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision, leaseNumberOf } from './identity.js';
-import { unary } from './method.js';
+import { serverStream, unary } from './method.js';
 import { status } from './status.js';
 
 export const KV = [
-  unary('etcdserverpb.KV/Range', '/v3/kv/range', RangeRequest, RangeResponse, async (caller, request) => {
-    checkRange(request);
-    const revision = request.revision > 0 ? kvdRevision(request.revision) : null;
-    const found = await findRange(caller, request, revision, request.serializable ? 'stale' : 'linearizable');
-    // The header shows the present revision also when the past was read.
-    return {
-      header: revision === null ? caller.headers.at(found.revision) : null,
-      ...rangeResponse(found, request),
-    };
-  }),
+  unary('etcdserverpb.KV/Range', '/v3/kv/range', RangeRequest, RangeResponse, range),
+  serverStream(
+    'etcdserverpb.KV/RangeStream',
+    RangeRequest,
+    RangeStreamResponse,
+    async function* (caller, request) {
+      for await (const chunk of rangeStream(caller, request)) yield { range_response: chunk };
+    },
+  ),
   unary('etcdserverpb.KV/Put', '/v3/kv/put', PutRequest, PutResponse, put),
   unary(
     'etcdserverpb.KV/DeleteRange',
@@ -83,16 +84,16 @@ export async function deleteRange(
   caller: Caller,
   request: DeleteRangeRequest,
 ): Promise<DraftOf<typeof DeleteRangeResponse>> {
-  const range = rangeOf(request);
-  if (isEmpty(range)) return { header: caller.headers.at(await presentRevision(caller)) };
-  if (request.prev_kv) await checkReadable(caller, [range]);
+  const keys = rangeOf(request);
+  if (isEmpty(keys)) return { header: caller.headers.at(await presentRevision(caller)) };
+  if (request.prev_kv) await checkReadable(caller, [keys]);
   const { revision, deleted } = await change(
     caller,
-    isOneKey(request) ? { type: 'delete', key: request.key } : { type: 'delete-range', ...range },
+    isOneKey(request) ? { type: 'delete', key: request.key } : { type: 'delete-range', ...keys },
     'deleted',
   );
   const header = caller.headers.at(revision);
   if (!request.prev_kv || deleted === 0) return { header, deleted };
-  const { entries } = await readAfterChange(readRange(caller, range, revision - 1));
+  const { entries } = await readAfterChange(readRange(caller, keys, revision - 1));
   return { header, deleted, prev_kvs: entries.map((entry) => keyValue(entry)) };
 }

@@ -31,7 +31,8 @@ export const LEASES = [
     },
   ),
   unary('etcdserverpb.Lease/LeaseRevoke', '/v3/lease/revoke', ById, Done, async (caller, { ID }) => {
-    await change(caller, { type: 'lease-revoke', lease: leaseNumberOf(ID) }, 'deleted');
+    const { revision } = await change(caller, { type: 'lease-revoke', lease: leaseNumberOf(ID) }, 'deleted');
+    return { header: caller.headers.at(revision) };
   }),
   // The answers come in the order of the requests.
   stream(

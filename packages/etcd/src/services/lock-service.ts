@@ -161,9 +161,8 @@ async function enter(
   );
   const present = result?.type === 'entry' ? result.entry : null;
   const contender = { key, createRevision: present?.createRevision ?? revision, lease, revision };
-  if (present !== null && Buffer.compare(present.value, value) !== 0)
-    await announce(caller, contender, value);
-  return contender;
+  if (present === null || Buffer.compare(present.value, value) === 0) return contender;
+  return { ...contender, revision: (await announce(caller, contender, value)) ?? revision };
 }
 
 /** Does an operation, unless the key of the contender is another one's by now. */

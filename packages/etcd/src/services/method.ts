@@ -47,7 +47,12 @@ export interface StreamMethod extends Described {
   open(caller: Caller, answers: Answers<unknown>): Conversation<unknown>;
 }
 
-export type Method = UnaryMethod | StreamMethod;
+export interface ServerStreamMethod extends Described {
+  readonly kind: 'server-stream';
+  answer(caller: Caller, request: unknown): AsyncIterable<unknown>;
+}
+
+export type Method = UnaryMethod | StreamMethod | ServerStreamMethod;
 
 /** A call with one answer. Unless `answer` returns a header, that of the present revision is added. */
 export function unary<Request, Response>(
@@ -68,6 +73,19 @@ export function stream<Request, Response>(
   open: (caller: Caller, answers: Answers<Response>) => Conversation<Request>,
 ): Method {
   return { kind: 'stream', name, path, request, response, open };
+}
+
+/**
+ * A call with one request and many responses, by gRPC only. The server takes the next response from `answer` when the
+ * client has read most of the earlier ones.
+ */
+export function serverStream<Request, Response>(
+  name: string,
+  request: Message<Request, unknown>,
+  response: Message<unknown, Response>,
+  answer: (caller: Caller, request: Request) => AsyncIterable<NoInfer<Response>>,
+): Method {
+  return { kind: 'server-stream', name, path: '', request, response, answer };
 }
 
 export function waiting(method: Method): Method {

@@ -147,12 +147,14 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     this.#byInner.delete(watch.inner);
   }
 
-  /** Says how far all watches of the stream are, as soon as none of them is behind. */
+  /** Says how far all watches of the stream are, as soon as none of them is behind or starts in the future. */
   #tellProgress(): void {
-    const isWhole = [...this.#watches.values()].every((watch) => watch.isWhole);
+    const watches = [...this.#watches.values()];
+    const isWhole = watches.every((watch) => watch.isWhole);
     const revision = isWhole ? this.#caller.ports.replica.watchedThrough(this) : null;
     clearTimeout(this.#progress);
-    if (revision !== null) this.#answer({ revision, watch_id: NO_WATCH });
+    if (revision !== null && watches.every((watch) => watch.hasStartedBy(revision)))
+      this.#answer({ revision, watch_id: NO_WATCH });
     // The replica tells nothing when a watch has caught up without events.
     else if (!this.#isOver) this.#progress = setTimeout(() => this.#tellProgress(), PROGRESS_MS);
   }

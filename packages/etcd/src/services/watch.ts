@@ -2,12 +2,11 @@
 import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
-import { rangeOf } from '../kv/ranges.js';
-import { readKey, readRange } from '../kv/reads.js';
 import type { Event, WatchCreateRequest, WatchResponse } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { etcdRevision } from './identity.js';
-import { isStatus, statusOf } from './status.js';
+import { isStatus, StatusError, statusOf } from './status.js';
+import { EVENT, replayCompactRevision } from './watch-replay.js';
 
 type EventDraft = DraftOf<typeof Event>;
 type Told<Type> = Extract<WatchMessage, { type: Type }>;
@@ -26,8 +25,6 @@ export interface WatchMeans {
   /** The watch is over. */
   close(): void;
 }
-
-const EVENT = { put: 0, delete: 1 } as const;
 
 export class Watch {
   /** The id by which the replica knows the watch. */
@@ -66,6 +63,14 @@ export class Watch {
    */
   get #isFromTheStart(): boolean {
     return this.#request.start_revision === 1 && this.#fromRevision === 1;
+  }
+
+  /**
+   * May the client be told of progress through this revision? It resumes after the revision that it was last told, which
+   * must not bring it events from before the start that it asked for.
+   */
+  hasStartedBy(revision: Revision): boolean {
+    return this.#fromRevision <= revision + 1;
   }
 
   begin(fromRevision: Revision): void {
@@ -132,7 +137,11 @@ export class Watch {
   #onProgress({ revision, behind }: Told<'progress'>): void {
     if (this.#held.length > 0 || this.#isInPieces) {
       if (revision >= this.#heldRevision) this.#tellHeld(false);
-    } else if (this.#request.progress_notify && !behind) this.#means.answer({ revision, watch_id: this.#id });
+    } else if (this.#request.progress_notify && !behind) {
+      // For a watch that starts in the future, the replica names a revision that it has not reached.
+      const reached = this.#caller.ports.replica.status().revision;
+      if (revision <= reached) this.#means.answer({ revision, watch_id: this.#id });
+    }
   }
 
   #onEnded(ending: Told<'ended'>): void {
@@ -143,7 +152,7 @@ export class Watch {
       case 'KVD_COMPACTED':
         if (isFirst && resumeRevision === this.#fromRevision + 1 && !this.#isFromTheStart)
           return void this.#beginWithCompacted();
-        return this.#sayCompacted(resumeRevision);
+        return this.#sayCompacted(resumeRevision - 1);
       case 'KVD_FORBIDDEN':
       case 'KVD_UNAUTHENTICATED':
       case 'KVD_OVERLOADED':
@@ -156,42 +165,29 @@ export class Watch {
     }
   }
 
-  /**
-   * etcd lets clients watch from the compacted revision itself, and its locks do so. kvd can still tell which
-   * keys that revision put, if they have not changed since.
-   */
+  /** Sends the events of the compact revision itself, and goes on with the history after it. */
   async #beginWithCompacted(): Promise<void> {
     const revision = this.#fromRevision;
-    this.#sayCreated(null);
     try {
-      const { entries } = await readRange(
-        this.#caller,
-        { ...rangeOf(this.#request), keysOnly: true },
-        revision,
-      );
-      const keys = entries.filter(({ modRevision }) => modRevision === revision).map(({ key }) => key);
-      const put = await Promise.all(keys.map((key) => readKey(this.#caller, key, revision)));
+      const events = await replayCompactRevision(this.#caller, this.#request, revision);
       if (this.#isOver) return;
-      this.#onEvents({
-        type: 'events',
-        previous: revision - 1,
-        revision,
-        more: false,
-        events: put.flatMap(({ entry }) => (entry === null ? [] : [{ type: 'put', entry, previous: null }])),
-      });
+      this.#sayCreated(null);
+      this.#onEvents({ type: 'events', previous: revision - 1, revision, more: false, events });
       this.begin(revision + 1);
     } catch (error) {
       if (this.#isOver) return;
+      // Clients retry at the revision that they are told, so it has to be the next one: this one would be refused again.
       if (isStatus(error, 'compacted')) this.#sayCompacted(revision + 1);
+      else if (error instanceof StatusError && error.refusal !== null) this.#sayCanceled(error.message);
       else this.#means.giveUp();
     }
   }
 
-  /** @param resumeRevision the one after the compacted revision. etcd names the compacted one. */
-  #sayCompacted(resumeRevision: Revision): void {
+  /** @param oldest the oldest revision at which the client may try to start a watch */
+  #sayCompacted(oldest: Revision): void {
     this.#sayCreated(null);
     this.#end();
-    const compact_revision = etcdRevision(resumeRevision - 1);
+    const compact_revision = etcdRevision(oldest);
     this.#means.answer({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
   }
 

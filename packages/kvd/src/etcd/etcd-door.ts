@@ -42,7 +42,7 @@ export interface EtcdMeans {
   readonly trace: Trace;
   readonly dataDirectory: string;
   /** Null: this replica is a witness, which has none. */
-  readonly state: Pick<KvState, 'hashKeys' | 'logins' | 'rights'> | null;
+  readonly state: Pick<KvState, 'hashKeys' | 'keyChangesAt' | 'logins' | 'rights'> | null;
   readonly isDiskFull: () => boolean;
   /** Returns the page /metrics. */
   readonly metrics: () => Promise<string>;
@@ -131,6 +131,11 @@ export class EtcdDoor {
       diskFreeBytes: () => freeBytes(means.dataDirectory),
       fullMembers: () => fullDisks.members(),
       hashKeys: (revision, isWanted) => hashKeys(means.state, { revision, isWanted }),
+      keyChangesAt: (query) =>
+        new Promise((resolve) => {
+          if (means.state === null) resolve(null);
+          else means.state.keyChangesAt(query, (error, changes) => resolve(error === null ? changes : null));
+        }),
       peerUrlOf: (member) => `${scheme}://${member}`,
       admits: (request, response) => admitRequest(request, response, pathOf(request), admission),
       log: (level, event, fields) => trace.event(level, event, fields),

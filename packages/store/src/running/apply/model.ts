@@ -41,6 +41,7 @@ import { keyText } from '../../bytes/bytes.js';
 import type { Hash64 } from '../../bytes/content-hash.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import type { Steps } from '../../steps.js';
+import { CompactedRevision } from '../history/compacted-revision.js';
 import { VersionSpans } from '../history/version-spans.js';
 import { Dealer } from '../queues/dealer.js';
 import type { QueueIndex } from '../queues/queue-index.js';
@@ -91,6 +92,7 @@ export class StateModel {
   readonly space: KeySpace;
   /** Where earlier versions lie on disk. */
   readonly spans: VersionSpans;
+  readonly compactedRevision = new CompactedRevision();
   readonly sessions: SessionTable;
   readonly idempotency: IdempotencyTable;
   readonly leases: LeaseTable;

@@ -55,7 +55,7 @@ export const programsThrough = (
  * `flush`: the number of the write. @throws StoreError damaged
  */
 export function* compactPage(
-  { store, spans, onDisk }: StateModel,
+  { store, spans, onDisk, compactedRevision }: StateModel,
   head: StateHead,
   flush: number,
   ofPrograms: boolean,
@@ -102,6 +102,7 @@ export function* compactPage(
     if (revision > through) break;
     for (const part of parts)
       for (const event of part.events) if (isGone(event.key)) removeVersion(event, part.revision);
+    if (!ofPrograms && revision === through) compactedRevision.keep(parts.at(-1) as RevisionPart);
     const rest = parts.flatMap((part) => without(part, isGone));
     if (rest.length === 0) remove(diskKey, sealed);
     else if (parts.some(({ events }) => events.some(({ key }) => isGone(key)))) {

@@ -57,6 +57,7 @@ import { journalsPage } from '../apply/journals.js';
 import { StateModel } from '../apply/model.js';
 import { Preparation } from '../apply/preparation.js';
 import type { RightsTable } from '../apply/rights.js';
+import { type KeyChange, keyChangesAt, type KeyChangesQuery } from '../history/compacted-revision.js';
 import { compactPage, programsThrough } from '../history/compactor.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
 import { PageBack } from '../history/history-lines.js';
@@ -239,6 +240,11 @@ export class KvState implements StateMachine {
   /** Hashes all keys with their values. */
   hashKeys(query: KeysHashQuery, done: Done<KeysHash>): void {
     run(this.store, hashKeys(this.model, query), this.ofThisState(done, true));
+  }
+
+  /** Also answers for the compact revision itself, if it can. Null: it cannot. */
+  keyChangesAt(query: KeyChangesQuery, done: Done<readonly KeyChange[] | null>): void {
+    this.read(keyChangesAt(this.model, query), done);
   }
 
   history(query: HistoryQuery, done: Done<HistoryPage>): void {

@@ -1,0 +1,87 @@
+/**
+ * Answers the call RangeStream: the response of Range, in chunks. Every chunk has the next keys, and only the last one
+ * has the header, `more` and `count`.
+ *
+ * The first page fixes the revision, and all others are read at it. A page is read only when the server asks for the next
+ * chunk, so a slow client costs a bounded amount of memory. If the revision is compacted meanwhile, the stream fails.
+ */
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, rangeOfKey } from '@kvd/protocol';
+import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
+import type { DraftOf } from '../codec/message.js';
+import type { Caller } from '../ports.js';
+import { CODE, StatusError } from '../services/status.js';
+import { inTurn } from './long-answers.js';
+import { checkRange, hasFilters, keyValue, ORDER, range, readAsRequested, TARGET } from './range.js';
+import { isEmpty, isOneKey, rangeOf } from './ranges.js';
+import { countAfterPage, readPage } from './reads.js';
+
+type Chunk = DraftOf<typeof RangeResponse>;
+
+/** The first chunk is small, so that the client can begin at once. Each later one may have twice as many keys. */
+const FIRST_CHUNK_KEYS = 10;
+
+/** @throws StatusError */
+export async function* rangeStream(caller: Caller, request: RangeRequest): AsyncGenerator<Chunk> {
+  checkRangeStream(request);
+  // Revision 1 is the empty store, which has no pages. A sort by anything but the key needs all keys first.
+  const isPaged =
+    !request.count_only &&
+    !isOneKey(request) &&
+    !isEmpty(rangeOf(request)) &&
+    request.revision !== 1 &&
+    request.sort_target === TARGET.key;
+  yield* isPaged ? streamPages(caller, request) : split(await range(caller, request));
+}
+
+/** Refuses what etcd refuses, with its words. Clients then fall back to Range. @throws StatusError */
+function checkRangeStream(request: RangeRequest): void {
+  checkRange(request);
+  const { sort_order: order, sort_target: target } = request;
+  if (order === ORDER.descending || (order === ORDER.ascending && target !== TARGET.key))
+    throw new StatusError(CODE.unimplemented, 'RangeStream does not support custom sort orders');
+  if (hasFilters(request))
+    throw new StatusError(CODE.unimplemented, 'RangeStream does not support revision filters');
+}
+
+async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerator<Chunk> {
+  const whole = rangeOf(request);
+  const limit = request.limit > 0 ? request.limit : Number.POSITIVE_INFINITY;
+  let chunkKeys = FIRST_CHUNK_KEYS;
+  const first = { ...whole, keysOnly: request.keys_only, limit: Math.min(chunkKeys, limit) };
+  const { found, header } = await readAsRequested(caller, request, (at, consistency) =>
+    readPage(caller, first, at, consistency),
+  );
+  const { revision } = found;
+  let page = found;
+  let count = page.entries.length;
+  while (page.next !== null && count < limit) {
+    if (page.entries.length > 0) yield { kvs: page.entries.map((entry) => keyValue(entry)) };
+    chunkKeys = Math.min(2 * chunkKeys, PAGE_ENTRIES_MAX);
+    const next = { ...first, from: page.next, limit: Math.min(chunkKeys, limit - count) };
+    page = await inTurn(caller, () => readPage(caller, next, revision));
+    count += page.entries.length;
+  }
+  const last = page.entries.at(-1);
+  const total =
+    page.next === null || last === undefined
+      ? count
+      : await countAfterPage(caller, whole, revision, { count, restFrom: rangeOfKey(last.key).to });
+  yield { header, kvs: page.entries.map((entry) => keyValue(entry)), more: total > count, count: total };
+}
+
+/** Cuts a complete response into chunks of about one page. */
+function* split({ kvs: all, ...summary }: Chunk): Generator<Chunk> {
+  let kvs: NonNullable<Chunk['kvs']>[number][] = [];
+  let bytes = 0;
+  for (const kv of all ?? []) {
+    const size = (kv.key?.length ?? 0) + (kv.value?.length ?? 0);
+    if (kvs.length >= PAGE_ENTRIES_MAX || (kvs.length > 0 && bytes + size > PAGE_BYTES_MAX)) {
+      yield { kvs };
+      kvs = [];
+      bytes = 0;
+    }
+    kvs.push(kv);
+    bytes += size;
+  }
+  yield { ...summary, kvs };
+}
