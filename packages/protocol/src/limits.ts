@@ -113,6 +113,9 @@ export const JOB_ATTEMPTS = 3;
 export const JOB_BACKOFF_MS = 1_000;
 /** Queues, and times of schedules, in one command of the leader. */
 export const TENDED_MAX = 256;
+/** Characters of a cron expression, and distinct items in one of its fields. They bound the leader's time for parsing. */
+export const CRON_LENGTH_MAX = 16_000;
+export const CRON_FIELD_ITEMS_MAX = 256;
 /** Jobs in one page of a list. */
 export const JOB_PAGE_MAX = 256;
 /** Jobs that a worker does at a time. */

@@ -7,7 +7,7 @@ import type { EnqueueOptions } from './operations/enqueue.js';
 import type { JobState, JobTarget, MoveJobOptions } from './operations/move-job.js';
 import { op, type TxnOperation } from './operations/operations.js';
 import { type JobRecord, type QueueLimit, queuePrefix } from './queues.js';
-import { checkTimetable, scheduledJobId, type Timetable } from './schedules.js';
+import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
 
 /** What the jobs of a schedule have. */
 export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
@@ -147,6 +147,19 @@ export class QueueKeys {
       success: [putData],
       failure: [putData, said, op.put(this.of('schedule', id), record)],
     };
+  }
+
+  /**
+   * Commit this before `schedule()`, which then starts an ended schedule afresh although it is declared as before.
+   * `stored` is the value of the schedule's key. Null: the schedule has not ended, so there is nothing to commit.
+   */
+  reopenSchedule(id: string, stored: string | undefined): TxnParts | null {
+    if (stored === undefined || !hasScheduleEnded(stored)) return null;
+    const key = Buffer.from(this.of('schedule', id));
+    return txn(
+      [{ key, target: 'value', comparison: '=', value: Buffer.from(stored) }],
+      ...this.deletes(id, 'said'),
+    );
   }
 
   unschedule(id: string): TxnParts {

@@ -1,5 +1,6 @@
 /** Queues of jobs. A job is never lost, and finished once. JOBS.md says how they are kept. */
 import {
+  checkUnambiguousZone,
   type EnqueueDone,
   type EnqueueOptions,
   type JobRecord,
@@ -221,7 +222,10 @@ export class Queue<Data = unknown> {
 
   /**
    * Adds a job again and again: `{ cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }`, or `{ everyMs }`. Once for each time,
-   * however many programs say so. A schedule with the same id is replaced; said again as it is, it keeps its next time.
+   * however many programs declare it. Calling it again with the same id updates the schedule. If only the data differs, or
+   * nothing, the schedule keeps its next run; one that has ended starts again.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or ambiguous
    */
   async schedule(
     id: string,
@@ -230,16 +234,24 @@ export class Queue<Data = unknown> {
     options: ScheduleOptions = {},
   ): Promise<void> {
     const { kv, keys, keepMs } = this;
-    await this.change(keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now()));
+    const declare = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
+    const stored = (await kv.get(keys.of('schedule', id), PRESENT))?.text();
+    checkUnambiguousZone(timetable, stored);
+    const reopen = keys.reopenSchedule(id, stored);
+    if (reopen !== null) await this.change(reopen);
+    await this.change(declare);
     for (const late = AbortSignal.timeout(PLAN_MS); !late.aborted; await pause(PLAN_LOOK_MS, late)) {
       const entry = await kv.get(keys.of('schedule', id), PRESENT);
       const nextMs = entry ? recordIn<Partial<Schedule>>(entry).nextMs : 0;
-      if (nextMs === null) throw bad(`schedule '${id}' is stored, but the leader finds no next time for it`);
+      if (nextMs === null)
+        throw bad(
+          `schedule '${id}' is stored, but the leader finds no next run for it. If the leader runs an older release, which may not know the expression or the time zone, upgrade it and call schedule() again`,
+        );
       if (nextMs !== undefined) return;
     }
     throw new KvdError(
       'KVD_UNAVAILABLE',
-      'the schedule is stored, but no leader has begun it yet',
+      `schedule '${id}' is stored, but has no next run yet: there is no leader, or the leader does not know the time zone (see its log). It starts as soon as a leader can compute one`,
       'unknown',
     );
   }

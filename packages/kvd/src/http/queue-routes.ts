@@ -1,5 +1,6 @@
 /** Queues and their schedules over HTTP: adding jobs, looking at them, and looking after them. work-routes.ts does them. */
 import {
+  checkUnambiguousZone,
   type EnqueueOptions,
   JOB_PAGE_MAX,
   jobJson,
@@ -195,7 +196,12 @@ async function putSchedule(queue: QueueCall): Promise<Answer> {
   const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
   const timetable = { cron, timeZone, everyMs: query.wholeNumber('every_ms', 1, Number.MAX_SAFE_INTEGER) };
   const data = (await queue.body()) ?? null;
-  return queue.answer(keys.schedule(id, timetable as Timetable, data, optionsIn(query, TERMS), Date.now()), {
-    id,
-  });
+  const declare = keys.schedule(id, timetable as Timetable, data, optionsIn(query, TERMS), Date.now());
+  const key = Buffer.from(keys.of('schedule', id));
+  const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
+  const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
+  checkUnambiguousZone(timetable as Timetable, stored);
+  const reopen = keys.reopenSchedule(id, stored);
+  if (reopen !== null) await queue.commit(reopen);
+  return queue.answer(declare, { id });
 }

@@ -152,9 +152,9 @@ export const QUEUE: Rows = {
     has: {
       name,
       id: schedule,
-      cron: text("a line of cron, as '0 7 * * 1-5'; or every so many seconds, as 90s"),
+      cron: text("a cron expression, as '0 7 * * 1-5'; or an interval in seconds, as 90s"),
       data,
-      'time-zone': maybe('read the line of cron in this time zone, as Europe/Berlin [UTC]'),
+      'time-zone': maybe('the IANA time zone of the cron expression, as Europe/Berlin [UTC]'),
       ...terms,
     },
     run: late(queue, 'queueSchedule'),

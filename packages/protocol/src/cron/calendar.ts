@@ -1,0 +1,98 @@
+/**
+ * Finds the next reading of a wall clock that matches a cron expression. There are no time zones here: a local time is
+ * written as the seconds since 1970 that it would be in UTC.
+ */
+import { type CronFields, LAST_OCCURRENCE, YEAR_MAX } from './expression.js';
+
+export const DAY_SECONDS = 86_400;
+
+const SUNDAY = 0;
+const SATURDAY = 6;
+/** Every date falls on every weekday within 40 years, also 29 February across a century that is no leap year. */
+const SEARCHED_YEARS = 41;
+
+/** The first matching local time at or after `from`. Infinity: there is none. */
+export function nextLocalTime(fields: CronFields, from: number): number {
+  const today = Math.floor(from / DAY_SECONDS);
+  let day = nextDay(fields, today);
+  if (day === today) {
+    const time = nextTimeOfDay(fields, from - today * DAY_SECONDS);
+    if (time !== Infinity) return today * DAY_SECONDS + time;
+    day = nextDay(fields, today + 1);
+  }
+  return day * DAY_SECONDS + nextTimeOfDay(fields, 0);
+}
+
+function nextTimeOfDay({ hours, minutes, seconds }: CronFields, from: number): number {
+  for (const hour of hours) {
+    if ((hour + 1) * 3600 <= from) continue;
+    for (const minute of minutes) {
+      const start = hour * 3600 + minute * 60;
+      if (start + 60 <= from) continue;
+      const second = seconds.find((each) => start + each >= from);
+      if (second !== undefined) return start + second;
+    }
+  }
+  return Infinity;
+}
+
+/** The first matching day at or after `from`, in days since 1970. Infinity: there is none. */
+function nextDay(fields: CronFields, from: number): number {
+  const firstYear = new Date(from * DAY_SECONDS * 1000).getUTCFullYear();
+  const lastYear = fields.years === null ? Math.min(firstYear + SEARCHED_YEARS, YEAR_MAX) : YEAR_MAX;
+  // A year's calendar depends only on its first weekday and its length, so at most 14 are searched in vain.
+  const calendarsWithoutMatch = new Set<number>();
+  for (let year = firstYear; year <= lastYear; year++) {
+    if (fields.years?.[year] === 0) continue;
+    const start = firstDayOf(year, 0);
+    const calendar = (firstDayOf(year + 1, 0) - start) * 7 + weekdayOf(start);
+    if (calendarsWithoutMatch.has(calendar)) continue;
+    const day = nextDayInYear(fields, year, from);
+    if (day !== Infinity) return day;
+    if (year > firstYear) calendarsWithoutMatch.add(calendar);
+  }
+  return Infinity;
+}
+
+function nextDayInYear(fields: CronFields, year: number, from: number): number {
+  for (const month of fields.months) {
+    const start = firstDayOf(year, month);
+    const end = firstDayOf(year, month + 1);
+    if (end <= from) continue;
+    const length = end - start;
+    const dates = datesOfMonth(fields, start, length);
+    for (let day = Math.max(start, from); day < end; day++) {
+      const date = day - start + 1;
+      const occurrence = (1 << Math.floor((date - 1) / 7)) | (date + 7 > length ? LAST_OCCURRENCE : 0);
+      const isDate = (dates & (1 << (date - 1))) !== 0;
+      const isWeekday = ((fields.daysOfWeek[weekdayOf(day)] ?? 0) & occurrence) !== 0;
+      if (fields.needsBothDays ? isDate && isWeekday : isDate || isWeekday) return day;
+    }
+  }
+  return Infinity;
+}
+
+/** The dates that the day-of-month field selects in one month, as a mask in which bit 0 is the 1st. */
+function datesOfMonth(fields: CronFields, start: number, length: number): number {
+  const nearestWeekday = (date: number): number => {
+    const weekday = weekdayOf(start + date - 1);
+    if (weekday === SATURDAY) return date === 1 ? 3 : date - 1;
+    if (weekday === SUNDAY) return date === length ? date - 2 : date + 1;
+    return date;
+  };
+  let mask = 0;
+  for (const date of fields.daysOfMonth) mask |= 1 << (date - 1);
+  for (const date of fields.nearestWeekdays) if (date <= length) mask |= 1 << (nearestWeekday(date) - 1);
+  if (fields.hasLastDay) mask |= 1 << (length - 1);
+  if (fields.hasLastWeekday) mask |= 1 << (nearestWeekday(length) - 1);
+  return mask;
+}
+
+function firstDayOf(year: number, month: number): number {
+  return Date.UTC(year, month) / 1000 / DAY_SECONDS;
+}
+
+/** 1 January 1970 was a Thursday. */
+function weekdayOf(day: number): number {
+  return (((day + 4) % 7) + 7) % 7;
+}

@@ -1,0 +1,189 @@
+/**
+ * Parses a cron expression into a typed record, in bounded time.
+ *
+ * Croner reads the fields, which gives us its extensions (seconds, L, W, #, +, ?). We do not use its search for the next
+ * run: it departs from Vixie cron, and takes hundreds of milliseconds if nothing matches (docs/internals/JOBS.md, "Cron").
+ */
+import { CronPattern } from 'croner';
+import { CRON_FIELD_ITEMS_MAX, CRON_LENGTH_MAX } from '../limits.js';
+import { boundedCache } from './bounded-cache.js';
+
+export const YEAR_MAX = 9999;
+
+/** In a mask of `daysOfWeek`: the last such weekday of the month. Bits 0 to 4 stand for the first to the fifth. */
+export const LAST_OCCURRENCE = 1 << 5;
+
+/** Lists of numbers are in ascending order. */
+export interface CronFields {
+  readonly seconds: readonly number[];
+  readonly minutes: readonly number[];
+  readonly hours: readonly number[];
+  readonly daysOfMonth: readonly number[];
+  /** The days written as `15W`. */
+  readonly nearestWeekdays: readonly number[];
+  readonly hasLastDay: boolean;
+  readonly hasLastWeekday: boolean;
+  /** January is 0. */
+  readonly months: readonly number[];
+  /** For each weekday from Sunday, a mask of its occurrences in a month. */
+  readonly daysOfWeek: readonly number[];
+  /** Indexed by the year: 1 if it is allowed. Null: every year. */
+  readonly years: Uint8Array | null;
+  /** Whether a date must match both day fields. Otherwise one of them is enough. */
+  readonly needsBothDays: boolean;
+  /** Vixie's term for a job with no leading `*` in its time of day. It decides what a change of the clocks does. */
+  readonly isFixedTime: boolean;
+}
+
+export type CronExpression =
+  | { readonly kind: 'fields'; readonly fields: CronFields }
+  /** A date and a time of day, for a single run. */
+  | { readonly kind: 'date' }
+  | { readonly kind: 'invalid'; readonly reason: string };
+
+const FIELDS = {
+  second: { name: 'second', last: 59, values: '0-59' },
+  minute: { name: 'minute', last: 59, values: '0-59' },
+  hour: { name: 'hour', last: 23, values: '0-23' },
+  day: { name: 'day-of-month', last: 31, values: '1-31' },
+  month: { name: 'month', last: 12, values: '1-12 or JAN-DEC' },
+  dayOfWeek: { name: 'day-of-week', last: 7, values: '0-7 or SUN-SAT' },
+  year: { name: 'year', last: YEAR_MAX, values: `1-${YEAR_MAX}` },
+} as const;
+type Field = keyof typeof FIELDS;
+
+const NICKNAMES: ReadonlyMap<string, string> = new Map([
+  ['@yearly', '0 0 1 1 *'],
+  ['@annually', '0 0 1 1 *'],
+  ['@monthly', '0 0 1 * *'],
+  ['@weekly', '0 0 * * 0'],
+  ['@daily', '0 0 * * *'],
+  ['@midnight', '0 0 * * *'],
+  ['@hourly', '0 * * * *'],
+]);
+
+const CACHED_EXPRESSIONS_MAX = 512;
+/** No valid item comes near it. Croner needs quadratic time for some long ones. */
+const ITEM_LENGTH_MAX = 16;
+
+const parseCached = boundedCache(CACHED_EXPRESSIONS_MAX, (text): CronExpression => {
+  if (text.indexOf(':') > 0) return { kind: 'date' };
+  try {
+    return { kind: 'fields', fields: parseFields(text) };
+  } catch (error) {
+    return { kind: 'invalid', reason: (error as Error).message };
+  }
+});
+
+/** Never throws. */
+export function parseCron(text: string): CronExpression {
+  if (text.length > CRON_LENGTH_MAX)
+    return { kind: 'invalid', reason: `it has ${text.length} characters; the limit is ${CRON_LENGTH_MAX}` };
+  return parseCached(text);
+}
+
+/** Shortens user input for an error message. */
+export function quoted(text: string): string {
+  return `'${text.length > 80 ? `${text.slice(0, 80)}…` : text}'`;
+}
+
+function parseFields(text: string): CronFields {
+  const written = splitFields(text);
+  const { second, minute, hour, day, month, dayOfWeek, year } = written;
+  const pattern = readPattern({ second, minute, hour, day, month, dayOfWeek });
+  // Vixie cron looks only at the first character, so `*/2` counts as a star and `1-31` does not.
+  const hasStar = (field: string): boolean => /^[*?]/.test(field);
+  return {
+    seconds: indexesOf(pattern.second),
+    minutes: indexesOf(pattern.minute),
+    hours: indexesOf(pattern.hour),
+    daysOfMonth: indexesOf(pattern.day).map((index) => index + 1),
+    nearestWeekdays: indexesOf(pattern.nearestWeekdays).map((index) => index + 1),
+    hasLastDay: pattern.lastDayOfMonth,
+    hasLastWeekday: pattern.lastWeekday,
+    months: indexesOf(pattern.month),
+    daysOfWeek: pattern.dayOfWeek,
+    years: readYears(year),
+    needsBothDays: hasStar(day) || hasStar(dayOfWeek) || pattern.useAndLogic,
+    isFixedTime: ![second, minute, hour].some(hasStar),
+  };
+}
+
+function splitFields(text: string): Readonly<Record<Field, string>> {
+  const trimmed = text.trim();
+  const expanded = trimmed.startsWith('@') ? NICKNAMES.get(trimmed.toLowerCase()) : trimmed;
+  if (expanded === undefined) throw new Error(`the nicknames are ${[...NICKNAMES.keys()].join(', ')}`);
+  if (/^(CRON_)?TZ=/.test(expanded)) throw new Error('the time zone is a separate option');
+  const parts = expanded.match(/\S+/g) ?? [];
+  if (parts.length < 5 || parts.length > 7)
+    throw new Error(
+      `expected 5 fields (minute, hour, day of month, month, day of week), as in '0 7 * * 1-5', but found ${parts.length}`,
+    );
+  const all = parts.length === 5 ? ['0', ...parts] : parts;
+  const [second = '', minute = '', hour = '', day = '', month = '', dayOfWeek = '', year = '*'] = all;
+  // `$` is Vixie's spelling of the last day.
+  return { second, minute, hour, day: day === '$' ? 'L' : day, month, dayOfWeek, year };
+}
+
+/** The distinct items of a list. A step without a range, as `5/15`, is rewritten to run to the end of the field. */
+function itemsOf(field: Field, text: string): readonly string[] {
+  const items = [...new Set(text.split(','))];
+  if (items.length > CRON_FIELD_ITEMS_MAX)
+    throw fieldError(field, text, `it has ${items.length} items; the limit is ${CRON_FIELD_ITEMS_MAX}`);
+  if (items.some((item) => item.length > ITEM_LENGTH_MAX)) throw fieldError(field, text, expected(field));
+  return items.map((item) => item.replace(/^(\+?\w+)\//, `$1-${FIELDS[field].last}/`));
+}
+
+function readPattern(written: Readonly<Record<Exclude<Field, 'year'>, string>>): CronPattern {
+  const lists = Object.entries(written).map(([field, text]) => itemsOf(field as Field, text).join());
+  try {
+    return new CronPattern(lists.join(' '));
+  } catch (error) {
+    const { field, message } = error as Error & { readonly field?: keyof typeof written };
+    if (field === undefined) throw error;
+    throw fieldError(field, written[field], causeOf(field, message));
+  }
+}
+
+/** Croner's messages count fields from 0 and quote them with names replaced, so the common ones are reworded. */
+function causeOf(field: Field, message: string): string {
+  if (/From value is larger/.test(message))
+    return `a range must ascend within ${FIELDS[field].values}; write one that wraps around as two ranges`;
+  if (/stepping: 0|steps cannot/.test(message))
+    return 'a step must be at least 1 and fit in its field; for other intervals use everyMs';
+  if (/nth weekday/.test(message)) return '# must be followed by 1 to 5, or by L';
+  if (/L and LW/.test(message)) return 'L and LW cannot be part of a range or a step';
+  if (/W is not allowed/.test(message)) return 'W must follow a single day';
+  return expected(field);
+}
+
+/** Croner would spend 10,000 steps on each item of this field. */
+function readYears(text: string): Uint8Array | null {
+  if (text === '*' || text === '?') return null;
+  const years = new Uint8Array(YEAR_MAX + 1);
+  for (const item of itemsOf('year', text)) {
+    const match = /^(?:[*?]|(\d+)(?:-(\d+))?)(?:\/(\d+))?$/.exec(item);
+    if (match === null) throw fieldError('year', text, expected('year'));
+    const step = Number(match[3] ?? 1);
+    // A star with a step selects the multiples of the step.
+    const first = Number(match[1] ?? step);
+    const last = Number(match[2] ?? match[1] ?? YEAR_MAX);
+    if (step < 1 || first < 1 || first > last || last > YEAR_MAX)
+      throw fieldError('year', text, expected('year'));
+    if (step === 1) years.fill(1, first, last + 1);
+    else for (let year = first; year <= last; year += step) years[year] = 1;
+  }
+  return years;
+}
+
+function expected(field: Field): string {
+  return `expected *, or values from ${FIELDS[field].values} in a list (a,b), a range (a-b) or steps (*/n, a-b/n)`;
+}
+
+function fieldError(field: Field, text: string, cause: string): Error {
+  return new Error(`in the ${FIELDS[field].name} field ${quoted(text)}, ${cause}`);
+}
+
+function indexesOf(flags: readonly number[]): readonly number[] {
+  return [...flags.keys()].filter((index) => flags[index] !== 0);
+}
