@@ -10,6 +10,7 @@ import { Dispatcher } from './dispatch/dispatcher.js';
 import { Group } from './groups/group.js';
 import { Election } from './ownership/election.js';
 import type { Entry } from './entry.js';
+import { ClusterVersion } from './jobs/cluster-version.js';
 import { askJobs } from './jobs/operations.js';
 import { Queue, type QueueOptions } from './jobs/queue.js';
 import { Leases } from './lease.js';
@@ -106,9 +107,11 @@ export class KvdClient {
   private readonly parts: Parts;
   private readonly belongings = new Belongings();
   private readonly rooms: WaitingRooms;
+  private readonly clusterVersion: ClusterVersion;
 
   private constructor(caller: Caller) {
     this.caller = caller;
+    this.clusterVersion = new ClusterVersion(caller);
     this.reads = new Reads(caller);
     this.writes = new Writes(caller, this.reads);
     this.lease = new Leases(caller);
@@ -351,7 +354,8 @@ export class KvdClient {
 
   /** Returns the queue of jobs with this name. It sends nothing yet. */
   queue<Data = unknown>(name: string, options: QueueOptions = {}): Queue<Data> {
-    return new Queue<Data>(this, askJobs(this.caller, name), this.belongings, name, options);
+    const { caller, belongings, clusterVersion } = this;
+    return new Queue<Data>(this, askJobs(caller, name), belongings, clusterVersion, name, options);
   }
 
   /**

@@ -10,6 +10,7 @@ import {
   type LeasesPage,
   type Response,
   TIMEOUT_MS_MAX,
+  withCause,
 } from '@kvd/protocol';
 import { steadyMs } from '@kvd/socket';
 import { copyBytes } from './bytes.js';
@@ -45,6 +46,9 @@ export interface LeaseStatus {
 const SHARE = 3;
 /** Pause before a keep-alive that failed is sent again, if it is less than a third of the lease's time. */
 const RETRY_MS = 1_000;
+/** A timer that is late by this share of a lease's time, and at least by so many ms, shows that the process was blocked. */
+const BLOCKED_SHARE = 0.1;
+const BLOCKED_MS_MIN = 50;
 /** setTimeout takes at most 2^31 - 1 ms. */
 const TIMER_MS_MAX = 2 ** 30;
 
@@ -61,6 +65,12 @@ export class Lease {
   private isOver = false;
   /** Set while revoke() waits for its answer: the lease is not kept alive then. */
   private isEnding = false;
+  /** Why keep-alives have failed since the last one that succeeded. */
+  private lastError: unknown;
+  /** When the next keep-alive is due. Undefined: none is waiting. */
+  private keepAliveDueMs: number | undefined;
+  /** By how much a keep-alive was late since the last one that succeeded. */
+  private lateMs = 0;
 
   /** @internal */
   constructor(
@@ -89,6 +99,8 @@ export class Lease {
       throw error;
     }
     this.heldUntilMs = Math.max(this.heldUntilMs, sentMs + this.ttlMs);
+    this.lastError = undefined;
+    if (this.leases.now() < this.heldUntilMs) this.lateMs = 0;
   }
 
   /**
@@ -123,6 +135,7 @@ export class Lease {
   private clearKeeper(): void {
     if (this.keeper !== null) clearTimeout(this.keeper);
     this.keeper = null;
+    this.keepAliveDueMs = undefined;
   }
 
   /** @internal Stops all timers; the signal no longer fires. */
@@ -135,15 +148,29 @@ export class Lease {
   }
 
   /** @internal */
-  lose(why: string, code: ErrorCode = 'KVD_LEASE_NOT_FOUND'): void {
+  lose(why: string, code: ErrorCode = 'KVD_LEASE_NOT_FOUND', cause?: unknown): void {
     if (this.isOver) return;
     this.end();
-    this.lost.abort(new KvdError(code, `lease ${this.id} is lost: ${why}`, 'not-done'));
+    const error = new KvdError(code, `lease ${this.id} is lost: ${why}`, 'not-done');
+    this.lost.abort(cause === undefined ? error : withCause(error, cause));
   }
 
   /** @internal Checks whether the time is over. Timers can be late, as after this process was stopped. */
   checkTime(): void {
-    if (this.leases.now() >= this.heldUntilMs) this.lose('it was not kept alive in time');
+    const nowMs = this.leases.now();
+    this.lateMs = Math.max(this.lateMs, nowMs - (this.keepAliveDueMs ?? this.heldUntilMs));
+    if (nowMs >= this.heldUntilMs)
+      this.lose(`it was not kept alive in time${this.whyExpired()}`, undefined, this.lastError);
+  }
+
+  private whyExpired(): string {
+    if (!this.isKept) return '';
+    if (this.lateMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_SHARE))
+      return `, because the cluster confirmed no keep-alive within ttlMs (${this.ttlMs})`;
+    return (
+      `, because the event loop of this process was blocked, or the process suspended, for at least ` +
+      `${Math.round(this.lateMs)} ms, and ttlMs is ${this.ttlMs}. Raise ttlMs, or move long synchronous work to a worker thread`
+    );
   }
 
   private watchExpiry(): void {
@@ -158,17 +185,20 @@ export class Lease {
   private scheduleKeepAlive(atMs: number): void {
     this.clearKeeper();
     const inMs = Math.max(0, Math.min(atMs - this.leases.now(), TIMER_MS_MAX));
+    this.keepAliveDueMs = Math.max(atMs, this.leases.now());
     this.keeper = setTimeout(() => void this.keepAliveInBackground(), inMs);
   }
 
   private async keepAliveInBackground(): Promise<void> {
     const sentMs = this.leases.now();
     this.checkTime();
+    this.keepAliveDueMs = undefined;
     if (!this.isKept || this.isEnding) return;
     let nextMs = sentMs + this.ttlMs / SHARE;
     try {
       await this.keepAliveOnce({ timeoutMs: Math.min(this.heldUntilMs - sentMs, TIMEOUT_MS_MAX) });
-    } catch {
+    } catch (error) {
+      this.lastError = error;
       nextMs = this.leases.now() + Math.min(RETRY_MS, this.ttlMs / SHARE);
     }
     // The lease may have been revoked or lost, or the client closed, since the request was sent.

@@ -104,6 +104,7 @@ export * from './json/txn-json.js';
 export * from './restore/restore.js';
 
 export * from './text/certificates.js';
+export * from './text/error-text.js';
 export { nearest } from './text/nearest.js';
 export * from './text/tls-errors.js';
 export { reasonOf } from './text/reason-of.js';

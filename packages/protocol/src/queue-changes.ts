@@ -23,7 +23,8 @@ export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delaye
 /** Begins the reason in the history when a job is cancelled. */
 export const CANCELLED = 'the job was cancelled';
 /** The error of a job that no worker has ended. */
-export const LAST_WORKER_GONE = 'the worker of the last attempt is gone';
+export const LAST_WORKER_GONE =
+  'the worker of the last attempt is gone: it crashed, was cut off from the cluster, or was blocked for longer than its ttlMs';
 
 /** A pause between attempts does not get longer than this. */
 const BACKOFF_MS_MAX = 24 * 3_600_000;

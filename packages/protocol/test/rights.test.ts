@@ -176,6 +176,7 @@ const REQUESTS = {
   members: [{ type: 'members', timeoutMs: 1_000, change: null, plan: false, force: false }, 'admin'],
   auth: [{ ...how, type: 'auth', list: true }, 'admin'],
   now: [{ type: 'now', timeoutMs: 1_000 }, ANY_TOKEN],
+  'cluster-version': [{ type: 'cluster-version', timeoutMs: 1_000 }, ANY_TOKEN],
   'revision-at': [
     { type: 'revision-at', timeoutMs: 1_000, consistency: 'stale', atMs: 1, nowMs: 2 },
     ANY_TOKEN,

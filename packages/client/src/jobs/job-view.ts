@@ -1,10 +1,11 @@
 /** Jobs and schedules as anybody sees them. */
 import { dataIn, jobJson, type JobState, KvdError, type StoredJob } from '@kvd/protocol';
+import type { Jsonified } from './jsonified.js';
 
 export interface JobView<Data = unknown> {
   readonly id: string;
   readonly state: JobState;
-  readonly data: Data;
+  readonly data: Jsonified<Data>;
   /** How many attempts have begun, and how many there are at most. */
   readonly attempt: number;
   readonly attempts: number;
@@ -30,7 +31,7 @@ export interface Schedule<Data = unknown> {
   readonly cron?: string;
   readonly timeZone?: string;
   readonly everyMs?: number;
-  readonly data: Data;
+  readonly data: Jsonified<Data>;
   /** When it adds the next job, in ms since 1970; null: never. */
   readonly nextMs: number | null;
   /** All of this as JSON, in which no number is rounded. */

@@ -1,27 +1,32 @@
 /** A job while a worker has it. */
-import { inspect } from 'node:util';
 import {
   afterFailure,
   dataIn,
+  errorReport,
   JOB_DATA_BYTES_MAX,
+  JOB_DELAY_MS_MAX,
   type JobRecord,
   JsonText,
   KvdError,
   type Leaving,
   type QueueKeys,
+  STRICT_QUEUES_LEVEL,
   type TxnOperation,
   writeJson,
 } from '@kvd/protocol';
-import { bad } from '../checks.js';
+import { bad, checkNoOptions, checkOptionNames } from '../checks.js';
+import { TIMER_MS_MAX } from '../timeouts.js';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
+import type { ClusterVersion } from './cluster-version.js';
+import { JobStore, type Notes } from './job-store.js';
+import type { Jsonified, StepResult } from './jsonified.js';
 import { type GivenJob, movesOf } from './old-clusters.js';
 import { commit, type Operations } from './operations.js';
 import { persist, settle } from './persist.js';
 import type { Shift } from './shift.js';
+import { Steps } from './steps.js';
 import type { Together } from './together.js';
-
-/** The longest time that a timer can take. */
-export const TIMER_MS_MAX = 2 ** 31 - 1;
+import { warn } from './warn.js';
 
 /** What a job needs of its worker. */
 export interface Employer {
@@ -30,19 +35,23 @@ export interface Employer {
   readonly shift: Shift;
   /** True: the cluster leaves it to clients who does a job. */
   readonly isOld: boolean;
+  /** The cluster has at least this version. 0: it is below 7. It may rise while a job runs. */
+  readonly clusterVersion: number;
+  readonly version: ClusterVersion;
   /** How long jobs of the queue are kept unless they say so themselves. */
   readonly keepMs: number;
   readonly ends: Together;
 }
 
-export interface Notes {
-  readonly progress?: unknown;
-  readonly steps?: Readonly<Record<string, unknown>>;
+export interface ReleaseOptions {
+  /** The job does not begin again before this time in ms has passed. Default: 0. */
+  readonly delayMs?: number | undefined;
 }
 
 export class Job<Data = unknown> {
   readonly id: string;
-  readonly data: Data;
+  /** The data as JSON holds it: a `Date` that was added is a string here. */
+  readonly data: Jsonified<Data>;
   /** The number of this attempt, from 1 on. */
   readonly attempt: number;
   /** @internal The worker has nothing to do with it any more. */
@@ -54,20 +63,25 @@ export class Job<Data = unknown> {
   private interrupt: (why: unknown) => void = () => undefined;
   /** Settles when it is known whether the job was ended. */
   private leaving: Promise<unknown> = Promise.resolve();
-  /** Settles when the notes are stored. */
-  private noting: Promise<unknown> = Promise.resolve();
-  private readonly steps = new Map<string, Promise<unknown>>();
+  private readonly store: JobStore;
+  private steps: Steps | undefined;
+  /** Why no further attempt could succeed. */
+  private fatal: KvdError | undefined;
+  private hasWarnedOfProgress = false;
 
   /** @internal */
   constructor(
     private readonly employer: Employer,
     private readonly given: GivenJob,
     private readonly record: JobRecord,
-    private notes: Notes,
+    notes: Notes,
   ) {
     this.id = given.id;
-    this.data = record.data as Data;
+    this.data = record.data as Jsonified<Data>;
     this.attempt = given.attempt;
+    this.store = new JobStore(employer, given.id, notes, (operations) =>
+      persist(() => this.change(operations), employer.shift.signal),
+    );
   }
 
   /** Fires when the job was cancelled, its time is over, somebody else may have it, or the worker waits no longer. */
@@ -81,35 +95,59 @@ export class Job<Data = unknown> {
   }
 
   /**
-   * Does a part of the job once: its result is stored, as JSON, and each attempt gets that. `task` may
-   * run again if the process died before that was stored, so give other systems `job.id` and the name of the step.
+   * Does a part of the job once. Its result is stored as JSON, and every attempt gets its own copy of that: a `Date`
+   * becomes a string, and `undefined` becomes `null`. Calls with the same name are numbered in call order, except that the
+   * call after one that threw is its retry. `task` may run again if the process died before its result was stored, so
+   * give other systems `job.id` and the name of the step.
    *
-   * @throws KvdError KVD_LOCK_LOST: the job is no longer this worker's
+   * @throws KvdError KVD_LOCK_LOST: the job is no longer this worker's. KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is not
+   *   JSON, or exceeds 1 MiB. The job then fails at once, without further attempts.
    */
-  step<T>(name: string, task: () => T): Promise<Awaited<T>> {
+  step<T>(name: string, task: () => T, ...none: readonly never[]): Promise<StepResult<Awaited<T>>> {
     if (typeof name !== 'string' || typeof task !== 'function')
       throw bad("a step has a name and a function: job.step('charge', () => …)");
-    const known = this.steps.get(name) ?? this.doStep(name, task);
-    this.steps.set(name, known);
-    // The handler may try it again.
-    known.catch(() => this.steps.delete(name));
-    return known as Promise<Awaited<T>>;
+    checkNoOptions('step', none[0]);
+    this.steps ??= new Steps(this.store, {
+      signal: this.signal,
+      failForGood: (error) => {
+        this.fatal ??= error;
+        this.stop(error);
+      },
+    });
+    const result = this.steps.run(name, task);
+    // A handler that has started several steps may never await those after the first that fails.
+    result.catch(() => undefined);
+    return result as Promise<StepResult<Awaited<T>>>;
   }
 
-  private async doStep(name: string, task: () => unknown): Promise<unknown> {
-    const { steps = {} } = this.notes;
-    if (Object.hasOwn(steps, name)) return steps[name];
-    this.signal.throwIfAborted();
-    const result = (await task()) ?? null;
-    const stored: unknown = JSON.parse(writeJson(result, `the result of step '${name}'`));
-    await this.note(({ steps: others, ...notes }) => ({ ...notes, steps: { ...others, [name]: stored } }));
+  /**
+   * Says how far the job is, in any JSON. `queue.get(id)` shows it. It need not be awaited: reports that come faster than
+   * they can be stored are coalesced, and one that comes after the job has ended or was lost is ignored.
+   *
+   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: it is not JSON, or exceeds 1 MiB. That is also a warning of the
+   *   process, and never an unhandled rejection.
+   */
+  setProgress(progress: unknown, ...none: readonly never[]): Promise<void> {
+    const stored = this.storeProgress(progress, none[0]);
+    stored.catch((error: unknown) => {
+      if (!this.hasWarnedOfProgress)
+        warn(`the progress of job '${this.id}' is not stored`, error, 'KVD_BAD_REQUEST');
+      this.hasWarnedOfProgress = true;
+    });
     return stored;
   }
 
-  /** Says how far the job is, in any JSON. `queue.get(id)` shows it. */
-  async setProgress(progress: unknown): Promise<void> {
-    const stored: unknown = JSON.parse(writeJson(progress, 'progress'));
-    await this.note((notes) => ({ ...notes, progress: stored }));
+  private async storeProgress(progress: unknown, options: unknown): Promise<void> {
+    checkNoOptions('setProgress', options);
+    const json = writeJson(progress, 'progress');
+    if (this.isLeaving) await this.hasLeft();
+    if (this.isOver) return;
+    try {
+      await this.store.saveProgress(json);
+    } catch (error) {
+      const isClosed = error instanceof KvdError && error.code === 'KVD_CLOSED';
+      if (!this.isOver && !isClosed) throw error;
+    }
   }
 
   /**
@@ -132,10 +170,20 @@ export class Job<Data = unknown> {
     try {
       return await new Promise((resolve, reject) => {
         this.interrupt = reject;
-        Promise.resolve(handler(this)).then(resolve, reject);
+        this.callHandler(handler).then(resolve, reject);
       });
     } finally {
       clearTimeout(timer);
+    }
+  }
+
+  private async callHandler(handler: (job: this) => unknown): Promise<unknown> {
+    for (;;) {
+      try {
+        return await handler(this);
+      } catch (error) {
+        if (this.signal.aborted || this.isOver || !this.steps?.restartAfter(error)) throw error;
+      }
     }
   }
 
@@ -157,20 +205,29 @@ export class Job<Data = unknown> {
   /** @internal Notes a failed attempt. Returns true if that was the last one. */
   async fail(error: unknown): Promise<boolean> {
     if (await this.hasLeft()) return false;
-    const text = error instanceof Error ? (error.stack ?? error.message) : textOf(error);
-    const leaving = afterFailure(this.record, this.attempt, text);
+    const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
+    const leaving = afterFailure(record, this.attempt, errorReport(this.fatal ?? error));
     await persist(() => this.leave(leaving), this.employer.shift.signal);
     return leaving.to === 'failed';
   }
 
-  /** Gives the job back to the queue. Somebody begins it at once, and this attempt does not count. */
-  async release(): Promise<void> {
-    if (!(await this.hasLeft())) await this.leave({ to: 'waiting' });
+  /**
+   * Gives the job back to the queue. This attempt does not count, and the steps that are done stay done. The job begins
+   * again at once, or after `delayMs`.
+   *
+   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` needs cluster version 7. The job is still this worker's.
+   */
+  async release(options: ReleaseOptions = {}): Promise<void> {
+    const { delayMs = 0 } = checkOptionNames('release', options, ['delayMs']);
+    if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= JOB_DELAY_MS_MAX))
+      throw bad(`delayMs: ${String(delayMs)} is not a number of ms from 0 to ${JOB_DELAY_MS_MAX}`);
+    if (this.isLeaving) await this.hasLeft();
+    if (!this.isOver) await this.leave({ to: 'waiting', delayMs: Math.ceil(delayMs) });
   }
 
   /** Is the job over, once what is on its way is known? */
   private async hasLeft(): Promise<boolean> {
-    await this.leaving.catch(() => undefined);
+    while (this.isLeaving) await this.leaving.catch(() => undefined);
     return this.isOver;
   }
 
@@ -207,8 +264,12 @@ export class Job<Data = unknown> {
     operations: readonly TxnOperation[],
   ): Promise<readonly OperationDone[]> {
     const { keys, isOld, ends } = this.employer;
+    if (leaving.to === 'waiting' && leaving.delayMs) await this.requireDelayedRelease();
+    // Progress and steps that nobody has awaited are stored first.
+    if (this.store.pendingWrites > 0) await this.store.flush();
     const { keepMs = this.employer.keepMs } = this.record;
-    const move = op.moveJob(keys.queue, this.id, leaving.to, { ...leaving, claim: this.given.claim, keepMs });
+    const { to, ...how } = leaving;
+    const move = op.moveJob(keys.queue, this.id, to, { ...how, claim: this.given.claim, keepMs });
     if (!isOld && operations.length === 0) {
       const done = await ends.add(move);
       if (done.type !== 'job-moved' || !done.moved) throw this.lose();
@@ -219,6 +280,14 @@ export class Job<Data = unknown> {
     const { results } = await this.change([...moves, ...operations]);
     this.isOver = true;
     return results.slice(moves.length);
+  }
+
+  private async requireDelayedRelease(): Promise<void> {
+    const { version, shift } = this.employer;
+    await persist(() => version.refresh({ signal: shift.signal }), shift.signal);
+    if (version.known >= STRICT_QUEUES_LEVEL) return;
+    const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_LEVEL}: upgrade all replicas. Nothing was done`;
+    throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
   }
 
   /** Does the operations if this worker still has the job. */
@@ -233,19 +302,6 @@ export class Job<Data = unknown> {
     if (done.succeeded) return done;
     throw this.lose();
   }
-
-  private async note(change: (notes: Notes) => Notes): Promise<void> {
-    const noted = this.noting.then(async () => {
-      const notes = change(this.notes);
-      await persist(
-        () => this.change([op.put(this.employer.keys.of('notes', this.id), JSON.stringify(notes))]),
-        this.employer.shift.signal,
-      );
-      this.notes = notes;
-    });
-    this.noting = noted.catch(() => undefined);
-    await noted;
-  }
 }
 
 /** @throws KvdError: it is no JSON, or too much */
@@ -253,9 +309,4 @@ function asResult(returned: unknown): JsonText {
   const text = writeJson(returned, 'the result');
   if (Buffer.byteLength(text) <= JOB_DATA_BYTES_MAX) return new JsonText(text);
   throw new KvdError('KVD_TOO_LARGE', `the result has more than ${JOB_DATA_BYTES_MAX} bytes`);
-}
-
-/** What a handler has thrown that is no Error. */
-export function textOf(thrown: unknown): string {
-  return typeof thrown === 'string' ? thrown : inspect(thrown);
 }

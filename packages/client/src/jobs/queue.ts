@@ -26,7 +26,9 @@ import { bad, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import { op } from '../txn.js';
+import type { ClusterVersion } from './cluster-version.js';
 import { type JobView, recordIn, type Schedule, viewOf, withJson } from './job-view.js';
+import type { Jsonified } from './jsonified.js';
 import { addAgain } from './old-clusters.js';
 import { type AskJobs, commit, type Operations } from './operations.js';
 import { pause, PRESENT } from './persist.js';
@@ -41,7 +43,7 @@ export interface QueueOptions {
 
 export interface FailedJob<Data = unknown> {
   readonly id: string;
-  readonly data: Data;
+  readonly data: Jsonified<Data>;
   /** The data as it was sent. */
   readonly text: () => string;
   readonly attempts: number;
@@ -88,6 +90,7 @@ export class Queue<Data = unknown> {
     private readonly kv: Operations,
     private readonly ask: AskJobs,
     private readonly belongings: Belongings,
+    private readonly version: ClusterVersion,
     readonly name: string,
     options: QueueOptions,
   ) {
@@ -151,8 +154,8 @@ export class Queue<Data = unknown> {
       throw bad(`concurrency: ${concurrency} is not a whole number from 1 to ${JOB_ROOM_MAX}`);
     if (!Number.isInteger(ttlMs) || ttlMs < LEASE_TTL_MS_MIN || ttlMs > LEASE_TTL_MS_MAX)
       throw bad(`ttlMs: ${ttlMs} is not a whole number from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
-    const { kv, ask, keys, belongings, keepMs } = this;
-    const place = { kv, ask, keys, belongings, keepMs };
+    const { kv, ask, keys, belongings, keepMs, version } = this;
+    const place = { kv, ask, keys, belongings, keepMs, version };
     const worker = new Worker<Data>(place, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
     if (signal?.aborted) void worker.close();
     else if (signal !== undefined) onAbort(signal, () => void worker.close());
@@ -299,7 +302,7 @@ export class Queue<Data = unknown> {
       if (stored === undefined) continue;
       const { data, attempts } = recordIn<JobRecord>(stored);
       const text = (): string => dataIn(stored.value).text;
-      yield { id, data: data as Data, text, attempts, error, failedMs };
+      yield { id, data: data as Jsonified<Data>, text, attempts, error, failedMs };
     }
   }
 

@@ -5,15 +5,21 @@
  * Why: a worker that was paused, and does not know that its jobs were taken over, can finish none of them.
  */
 import { type JobRecord, KvdError, LAST_WORKER_GONE, type QueueKeys, WORKER_GONE } from '@kvd/protocol';
+import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
 import type { Belongings } from '../belongings.js';
+import { bad, checkOptionNames } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
+import { settlesWithin } from '../timeouts.js';
+import type { ClusterVersion } from './cluster-version.js';
+import type { Notes } from './job-store.js';
 import { recordIn } from './job-view.js';
-import { type Employer, Job, type Notes, textOf, TIMER_MS_MAX } from './job.js';
+import { type Employer, Job } from './job.js';
 import { type GivenJob, takeBackJobs, takeJobs } from './old-clusters.js';
 import type { AskJobs, Operations } from './operations.js';
 import { mayPass, pause, persist, PRESENT } from './persist.js';
 import { Shift } from './shift.js';
 import { Together } from './together.js';
+import { warn } from './warn.js';
 
 export type Handler<Data> = (job: Job<Data>) => unknown;
 
@@ -28,12 +34,26 @@ export interface WorkOptions<Data = unknown> {
   readonly signal?: AbortSignal;
 }
 
+export interface WorkerCloseOptions {
+  /** Time in ms after which jobs that still run are given back to the queue. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+}
+
+/** The work on one job, from its delivery to the end of `onFailed`. */
+interface Task<Data> {
+  done: Promise<void>;
+  job?: Job<Data>;
+  /** Its handler or `onFailed` awaits close(), so that call cannot wait for it. */
+  isClosing?: boolean;
+}
+
 export interface Workplace {
   readonly kv: Operations;
   readonly ask: AskJobs;
   readonly keys: QueueKeys;
   readonly belongings: Belongings;
   readonly keepMs: number;
+  readonly version: ClusterVersion;
 }
 
 const RETRY_MS = 250;
@@ -42,6 +62,9 @@ const LOOK_MS = 100;
 const LOOKS_PER_UPGRADE = 50;
 /** How long one question for jobs may wait. */
 const ASK_MS = 30_000;
+/** Once no job runs, close() waits for the cluster for the rest of its timeout, within these bounds. */
+const LEAVE_MS_MIN = 1_000;
+const LEAVE_MS_MAX = 5_000;
 /** After these errors, a worker takes a new lease and goes on. */
 const BEGINS_ANEW: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
@@ -56,15 +79,19 @@ export class Worker<Data = unknown> {
   readonly signal: AbortSignal;
   private readonly failure = new AbortController();
   private readonly closing = new AbortController();
+  /** Fires when close() waits for the cluster no longer. */
+  private readonly abandoned = new AbortController();
   /** The jobs that it has, with their claims. */
   private readonly jobs = new Map<Job<Data>, number>();
-  /** One for each job that was given to this worker, until it has ended. */
-  private readonly tasks = new Set<Promise<void>>();
+  /** One for each job that was given to this worker, until it has ended. By the name of the task. */
+  private readonly tasks = new Map<string, Task<Data>>();
   /** How many handlers run. A handler may go on after job.finish(), while the cluster gives the next job. */
   private handlers = 0;
   /** Jobs that wait for a handler to return. */
   private readonly turns: (() => void)[] = [];
   private readonly givenUp = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
+  /** The jobs that were running when the last lease expired, and why it did. */
+  private expired: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
   private hasWarnedOfResult = false;
   private readonly ended: Promise<void>;
 
@@ -76,43 +103,75 @@ export class Worker<Data = unknown> {
       Pick<WorkOptions<Data>, 'onFailed'>,
   ) {
     this.signal = this.failure.signal;
-    const keep = place.belongings.add(() => this.close({ timeoutMs: 0 }));
+    const keep = place.belongings.add(() => this.shutDown(performance.now(), undefined));
     this.ended = this.run().finally(keep);
   }
 
   /**
-   * Takes no more jobs, and resolves when those that run have ended. After `timeoutMs` it waits no longer: what still
-   * runs is given back to the queue, and the signals of those jobs fire.
+   * Takes no more jobs, and resolves when those that run have ended. After `timeoutMs` it waits no longer: the signals of
+   * the jobs that still run fire, and they are given back to the queue. If the cluster does not answer, it resolves at
+   * most a second later, and others get the jobs after `ttlMs`.
+   *
+   * A handler or `onFailed` may await it. It then waits only for the other jobs, and the worker ends after the caller's.
    */
-  async close({ timeoutMs = TIMER_MS_MAX }: { readonly timeoutMs?: number } = {}): Promise<void> {
+  async close(options: WorkerCloseOptions = {}): Promise<void> {
+    const untilMs = performance.now() + closeTimeoutOf(options);
     this.closing.abort();
-    const giveUp = (): void => {
-      for (const job of this.jobs.keys()) job.stop(this.givenUp);
-    };
-    const timer = setTimeout(giveUp, Math.min(timeoutMs, TIMER_MS_MAX));
-    await this.ended;
-    clearTimeout(timer);
+    const caller = this.tasks.size === 0 ? undefined : this.tasks.get((await awaitingTaskName()) ?? '');
+    await this.shutDown(untilMs, caller);
+  }
+
+  /** Waits for all tasks but `caller`, and stops those that still run at `untilMs`. */
+  private async shutDown(untilMs: number, caller: Task<Data> | undefined): Promise<void> {
+    this.closing.abort();
+    if (caller !== undefined) caller.isClosing = true;
+    const others = [...this.tasks.values()].filter((task) => caller === undefined || !task.isClosing);
+    const othersDone = Promise.all(others.map(({ done }) => done));
+    if (!(await settlesWithin(othersDone, untilMs - performance.now())))
+      for (const task of this.tasks.values()) if (task !== caller) task.job?.stop(this.givenUp);
+    const leaveMs = Math.min(Math.max(untilMs - performance.now(), LEAVE_MS_MIN), LEAVE_MS_MAX);
+    if (caller === undefined) {
+      if (!(await settlesWithin(this.ended, leaveMs))) this.abandoned.abort(this.givenUp);
+      return;
+    }
+    await settlesWithin(othersDone, leaveMs);
+    caller.isClosing = false;
+    // The rest of the shutdown follows the caller's job.
+    void caller.done.then(() => this.close());
   }
 
   private async run(): Promise<void> {
     const closed = this.closing.signal;
+    const abandoned = this.abandoned.signal;
+    const onAbandoned = new Promise<void>((resolve) => onAbort(abandoned, resolve));
     while (!closed.aborted) {
       try {
         const isOld = await this.isOld();
-        const { kv, keys } = this.place;
+        if (closed.aborted) return;
+        const { kv, keys, version } = this.place;
         const { concurrency, ttlMs } = this.options;
-        const shift = await Shift.begin(kv, keys, ttlMs, isOld ? null : concurrency);
-        const employer = { ...this.place, shift, isOld, ends: new Together(kv, () => shift.signal) };
-        onAbort(shift.signal, () => {
-          for (const job of this.jobs.keys()) if (!job.isOver) job.lose(shift.signal.reason as KvdError);
-        });
+        const shift = await Shift.begin(kv, keys, ttlMs, isOld ? null : concurrency, abandoned);
+        const employer: Employer = {
+          ...this.place,
+          shift,
+          isOld,
+          ends: new Together(kv, () => shift.signal),
+          get clusterVersion(): number {
+            return version.known;
+          },
+        };
+        onAbort(shift.signal, () => this.loseAll(shift.signal.reason as KvdError));
         try {
           await (isOld ? this.takeAll(employer) : this.hearAll(employer));
-          await Promise.all(this.tasks);
-        } finally {
-          await shift.end();
+          await Promise.race([Promise.all([...this.tasks.values()].map(({ done }) => done)), onAbandoned]);
+        } catch (error) {
+          await shift.end(error);
+          throw error;
         }
+        await shift.end();
       } catch (error) {
+        // Requests that close() has aborted are no failure.
+        if (closed.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
         const isOver = !mayPass(error) && !(error instanceof KvdError && BEGINS_ANEW.has(error.code));
         if (isOver) {
           this.failure.abort(error);
@@ -123,9 +182,23 @@ export class Worker<Data = unknown> {
     }
   }
 
+  private loseAll(reason: KvdError): void {
+    const lost = [...this.jobs.keys()].filter((job) => !job.isOver);
+    for (const job of lost) job.lose(reason);
+    if (lost.length === 0 || reason.code !== 'KVD_LEASE_NOT_FOUND') return;
+    this.expired = { ids: new Set(lost.map(({ id }) => id)), reason };
+    const which = `job '${lost[0]?.id}'${lost.length > 1 ? ` and ${lost.length - 1} more` : ''}`;
+    warn(`${which} of queue '${this.place.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
+  }
+
+  /** Also refreshes the cluster version. */
   private async isOld(): Promise<boolean> {
+    const { version, ask } = this.place;
+    const { signal } = this.closing;
+    await version.refresh({ signal });
     try {
-      await this.place.ask({ of: 'waiting', limit: 1 }, PRESENT);
+      // This also shows whether the token may use the queue.
+      await ask({ of: 'waiting', limit: 1 }, { ...PRESENT, signal });
       return false;
     } catch (error) {
       if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return true;
@@ -136,7 +209,7 @@ export class Worker<Data = unknown> {
   /** Begins the jobs that the cluster gives, until the worker is closed. */
   private async hearAll(employer: Employer): Promise<void> {
     const { shift } = employer;
-    const { ask } = this.place;
+    const { ask, version } = this.place;
     const over = AbortSignal.any([this.closing.signal, shift.signal]);
     let after = shift.since - 1;
     const hear = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
@@ -146,6 +219,7 @@ export class Worker<Data = unknown> {
         signal,
       );
       if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
+      if (jobs.length > 0) await version.refreshIfStale({ signal });
       // The worker was touched: these are all jobs that it still has.
       if (next === null) this.loseOthers(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
       for (const job of jobs) if (job.claim > after) this.begin(employer, job);
@@ -181,13 +255,19 @@ export class Worker<Data = unknown> {
   }
 
   private begin(employer: Employer, given: GivenJob): void {
-    const task = this.doJob(employer, given)
-      .catch(async (error: unknown) => {
+    const name = newTaskName();
+    const task: Task<Data> = { done: Promise.resolve() };
+    this.tasks.set(name, task);
+    task.done = runNamedTask(name, async () => {
+      try {
+        await this.doJob(employer, given, task);
+      } catch (error) {
         // Otherwise the job would stay with this worker for ever.
-        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end();
-      })
-      .finally(() => this.tasks.delete(task));
-    this.tasks.add(task);
+        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end(error);
+      } finally {
+        this.tasks.delete(name);
+      }
+    });
   }
 
   /** A job that was too large to come with others. Undefined: it was cancelled. */
@@ -199,12 +279,16 @@ export class Worker<Data = unknown> {
     return jobs.find((job) => job.claim === claim);
   }
 
-  private async doJob(employer: Employer, told: GivenJob): Promise<void> {
+  private async doJob(employer: Employer, told: GivenJob, task: Task<Data>): Promise<void> {
     const given = told.record.length > 0 ? told : await this.whole(told, employer.shift);
     if (given === undefined || employer.shift.signal.aborted) return;
-    const { record, notes, problem } = readJob(given);
+    const { record, notes, problem } = readJob(
+      given,
+      this.expired?.ids.has(given.id) ? this.expired.reason : undefined,
+    );
     const job = new Job<Data>(employer, given, record, notes);
     this.jobs.set(job, given.claim);
+    task.job = job;
     try {
       await (problem === undefined ? this.attempt(job) : this.fail(job, problem));
     } finally {
@@ -253,8 +337,11 @@ export class Worker<Data = unknown> {
   }
 }
 
-/** `problem`: why the job has failed without another attempt. */
-function readJob({ id, attempt, ...given }: GivenJob): {
+/** `problem`: why the job has failed without another attempt. `cause`: why this worker has lost it before, if it has. */
+function readJob(
+  { id, attempt, ...given }: GivenJob,
+  cause: KvdError | undefined,
+): {
   readonly record: JobRecord;
   readonly notes: Notes;
   readonly problem?: unknown;
@@ -265,13 +352,21 @@ function readJob({ id, attempt, ...given }: GivenJob): {
     const notes = given.notes.length === 0 ? {} : recordIn<Notes>({ key, value: given.notes });
     if (!Number.isSafeInteger(record.attempts) || !Number.isSafeInteger(record.backoffMs))
       throw new Error(`${key} says not how often it may begin: was it edited by hand?`);
-    return { record, notes, ...(attempt > record.attempts && { problem: new Error(LAST_WORKER_GONE) }) };
+    return {
+      record,
+      notes,
+      ...(attempt > record.attempts && { problem: new Error(LAST_WORKER_GONE, cause && { cause }) }),
+    };
   } catch (problem) {
     return { record: { data: null, attempts: 0, backoffMs: 0 }, notes: {}, problem };
   }
 }
 
-function warn(what: string, error: unknown, code = 'KVD_JOB_FAILED'): void {
-  const [reason, detail] = error instanceof Error ? [error.message, error.stack ?? ''] : [textOf(error), ''];
-  process.emitWarning(`${what}: ${reason}`, { type: 'KvdJobWarning', code, detail });
+/** A time that has passed already counts as 0, since programs work it out from a deadline. */
+function closeTimeoutOf(options: WorkerCloseOptions): number {
+  // As a listener of a signal of the process, close() gets the signal's name.
+  if (typeof options === 'string') return Number.POSITIVE_INFINITY;
+  const { timeoutMs = Number.POSITIVE_INFINITY } = checkOptionNames('close', options, ['timeoutMs']);
+  if (typeof timeoutMs === 'number' && !Number.isNaN(timeoutMs)) return timeoutMs;
+  throw bad(`timeoutMs: ${String(timeoutMs)} is not a number of ms`);
 }

@@ -22,6 +22,7 @@ const TYPES = [
   'auth',
   'now',
   'revision-at',
+  'cluster-version',
 ] as const satisfies Request['type'][];
 /** `refused` means that certainly nothing was done. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;

@@ -44,6 +44,9 @@ export const JOURNALS_LEVEL = 5;
 /** The level of roles, passwords, and rights by range. */
 export const ROLES_LEVEL = 5;
 
+/** From this level on, a client can ask for the level of the cluster. */
+export const CLUSTER_VERSION_LEVEL = 7;
+
 /** The level of queues whose jobs the state hands out, with ids that nobody chooses. */
 export const JOBS_LEVEL = 6;
 

@@ -10,6 +10,7 @@ import { levelOfCommand } from '../commands/command-peek.js';
 import type { Revision } from '../commands/commands.js';
 import {
   BACKWARDS_LEVEL,
+  CLUSTER_VERSION_LEVEL,
   JOBS_LEVEL,
   JOURNALS_LEVEL,
   PROMPT_LEVEL,
@@ -246,6 +247,8 @@ const REQUESTS = {
     () => ANY_TOKEN,
     TIMES_LEVEL,
   ),
+  /** Asks the leader for the cluster version. A cluster below version 7 refuses with KVD_LEVEL_TOO_LOW. */
+  'cluster-version': described(14, { timeoutMs }, () => ANY_TOKEN, CLUSTER_VERSION_LEVEL),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;

@@ -228,6 +228,7 @@ const RESPONSES = {
   ],
   /** The revision that was asked for, and when it was made. */
   'revision-at': [12, { revision, madeMs: uint('time') }],
+  'cluster-version': [13, { version: uint('cluster version') }],
 } as const;
 
 export type Response = OneOf<typeof RESPONSES>;

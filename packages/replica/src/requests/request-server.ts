@@ -219,6 +219,8 @@ export class RequestServer {
       else if (request.type === 'mutate') this.foresee(pending, request.command);
       else if (request.type === 'members') this.replica.membership.ask(pending, request);
       else if (request.type === 'jobs') this.jobDesk.ask(pending, request);
+      else if (request.type === 'cluster-version')
+        pending.reply({ type: 'cluster-version', version: this.replica.levels.present });
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {
       this.reader.fail(pending, error as Error);

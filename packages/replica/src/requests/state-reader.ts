@@ -16,7 +16,10 @@ import type { Pending } from './pending.js';
 import { Turns } from './turns.js';
 
 /** What the state alone can answer. */
-export type StateRequest = Exclude<Request, MutateRequest | MembersRequest | JobsRequest>;
+export type StateRequest = Exclude<
+  Request,
+  MutateRequest | MembersRequest | JobsRequest | { type: 'cluster-version' }
+>;
 type LongRequest = Extract<
   StateRequest,
   { type: 'get' | 'scan' | 'journal' | 'history' | 'history-back' | 'revision-at' }

@@ -28,6 +28,7 @@ const NOT_JUDGED = [
   'members',
   'history-back',
   'revision-at',
+  'cluster-version',
   'journal',
   'journals',
   'jobs',

@@ -1,0 +1,43 @@
+/**
+ * Finds out whether a call is awaited by one of the client's own tasks, as when a job's handler awaits `worker.close()`.
+ * Such a call must not wait for that task, or neither would ever end.
+ *
+ * It reads the asynchronous stack trace, which lists exactly the functions that await the call. AsyncLocalStorage would
+ * also match calls that a handler merely starts, and would slow down every promise of the process. On a runtime without
+ * such stack traces nothing is found, and the call waits for its timeout.
+ */
+
+const FRAMES_MAX = 200;
+let lastTask = 0;
+
+export function newTaskName(): string {
+  lastTask += 1;
+  return `kvdTask${lastTask}`;
+}
+
+/** Runs `work` in a function with this name, which then appears in the stack trace of everything that it awaits. */
+export function runNamedTask(name: string, work: () => Promise<void>): Promise<void> {
+  const named = {
+    async [name](): Promise<void> {
+      await work();
+    },
+  }[name] as () => Promise<void>;
+  return named();
+}
+
+/** The name of the task that awaits the caller, if any. The caller must await this. */
+export async function awaitingTaskName(): Promise<string | undefined> {
+  // By then, the functions that were on the stack have reached their `await`.
+  await new Promise((resolve) => setImmediate(resolve));
+  // oxlint-disable-next-line typescript/unbound-method
+  const { stackTraceLimit, prepareStackTrace } = Error;
+  Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX);
+  // The usual formatter renames functions when source maps are enabled.
+  Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) =>
+    sites.map((site) => site.getFunctionName()).join(' '),
+  );
+  const { stack } = new Error();
+  Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
+  return /\bkvdTask\d+\b/.exec(String(stack))?.[0];
+}

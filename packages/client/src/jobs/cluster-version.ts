@@ -1,0 +1,41 @@
+/** What a client knows of the cluster version. The version never falls, so what is known is a lower bound. */
+import { KvdError, LEVEL } from '@kvd/protocol';
+import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
+import type { OperationOptions } from '../options.js';
+
+/** While the cluster is being upgraded, refreshIfStale() asks at most this often. */
+const REFRESH_MS = 1_000;
+
+export class ClusterVersion {
+  /** 0: the version is below 7, the first that can be asked for, or nobody has asked yet. */
+  known = 0;
+  private askedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(private readonly caller: Caller) {}
+
+  /** Asks the leader, unless the cluster already has the highest version that this client knows. */
+  async refresh(options: OperationOptions): Promise<void> {
+    if (this.known >= LEVEL) return;
+    this.askedMs = performance.now();
+    try {
+      const version = await this.caller
+        .submit(
+          { type: 'cluster-version' },
+          (response) => {
+            if (response.type === 'cluster-version') return response.version;
+            throw unexpected(response, 'not-done');
+          },
+          options,
+        )
+        .catch(refuseOlder);
+      this.known = Math.max(this.known, version);
+    } catch (error) {
+      if (!(error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW')) throw error;
+    }
+  }
+
+  /** As refresh(), but rate-limited, and it never rejects: the known version is still true. */
+  async refreshIfStale(options: OperationOptions): Promise<void> {
+    if (performance.now() - this.askedMs >= REFRESH_MS) await this.refresh(options).catch(() => undefined);
+  }
+}

@@ -1,0 +1,153 @@
+/**
+ * Reads and writes what is kept of a job between attempts: its progress and the results of its steps
+ * (docs/internals/JOBS.md, "Keys"). Values are JSON text here, so a handler cannot change them.
+ *
+ * From cluster version 7 on, each step is a key of its own. Below it, all steps are in the key `notes/ID`, with the progress.
+ */
+import { KvdError, type QueueKeys, type TxnOperation, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { op } from '../txn.js';
+import { recordIn } from './job-view.js';
+import type { Operations } from './operations.js';
+import { persist, PRESENT } from './persist.js';
+
+const JOB_STEPS_MAX = 10_000;
+
+/** The notes as a replica delivers them with a job. */
+export interface Notes {
+  readonly progress?: unknown;
+  /** The steps in `notes/ID`, and those with keys of their own unless `stepsOmitted` is set. */
+  readonly steps?: Readonly<Record<string, unknown>>;
+  /** How many steps have keys of their own. */
+  readonly storedSteps?: number;
+  readonly stepsOmitted?: boolean;
+}
+
+export interface JobStoreContext {
+  readonly kv: Operations;
+  readonly keys: QueueKeys;
+  readonly clusterVersion: number;
+  /** Its signal ends all retries. */
+  readonly shift: { readonly signal: AbortSignal };
+}
+
+/** Names of steps with their results as JSON. */
+type StepResults = ReadonlyMap<string, string>;
+
+export class JobStore {
+  /** The number of writes that have not ended. */
+  pendingWrites = 0;
+  private lastWrite: Promise<unknown> = Promise.resolve();
+  private stepKeys: number;
+  private earlierSteps: Promise<StepResults> | undefined;
+  /** The steps in `notes/ID`. Undefined: not read yet. */
+  private inlineSteps: StepResults | undefined;
+  private storedProgress: string | undefined;
+  /** The progress that is waiting to be written. A later report replaces it. */
+  private nextProgress: { json: string; readonly written: Promise<void> } | undefined;
+
+  /** `commit` does operations if the worker still has the job, and throws otherwise. */
+  constructor(
+    private readonly context: JobStoreContext,
+    private readonly id: string,
+    private readonly notes: Notes,
+    private readonly commit: (operations: readonly TxnOperation[]) => Promise<unknown>,
+  ) {
+    this.stepKeys = notes.storedSteps ?? 0;
+    this.storedProgress = JSON.stringify(notes.progress);
+  }
+
+  /** Is there no room for another step? */
+  get isFull(): boolean {
+    return this.stepKeys >= JOB_STEPS_MAX;
+  }
+
+  /** The steps that earlier attempts have stored. */
+  loadSteps(): Promise<StepResults> {
+    this.earlierSteps ??= this.notes.stepsOmitted
+      ? persist(() => this.scanSteps(), this.context.shift.signal)
+      : Promise.resolve(stepsIn(this.notes));
+    return this.earlierSteps;
+  }
+
+  /**
+   * Stores all of these steps or none.
+   * @throws KvdError KVD_TOO_LARGE: they can never be stored
+   */
+  saveSteps(steps: StepResults): Promise<void> {
+    return this.enqueue(() => this.writeNotes(this.storedProgress, steps));
+  }
+
+  /** Resolves when this progress or a later one is stored. */
+  saveProgress(json: string): Promise<void> {
+    checkSize('the progress takes', json);
+    if (this.nextProgress !== undefined) {
+      this.nextProgress.json = json;
+      return this.nextProgress.written;
+    }
+    const next = {
+      json,
+      written: this.enqueue((): Promise<void> => {
+        this.nextProgress = undefined;
+        return this.writeNotes(next.json, new Map());
+      }),
+    };
+    this.nextProgress = next;
+    return next.written;
+  }
+
+  /** Resolves when the writes that were begun so far have ended, however they did. */
+  async flush(): Promise<void> {
+    await this.lastWrite;
+  }
+
+  /** Writes go one at a time, because each depends on what the one before has stored. */
+  private enqueue(write: () => Promise<void>): Promise<void> {
+    this.pendingWrites += 1;
+    const written = this.lastWrite.then(write).finally(() => {
+      this.pendingWrites -= 1;
+    });
+    this.lastWrite = written.catch(() => undefined);
+    return written;
+  }
+
+  private async writeNotes(progress: string | undefined, newSteps: StepResults): Promise<void> {
+    const { keys, shift } = this.context;
+    this.inlineSteps ??= await persist(() => this.readInlineSteps(), shift.signal);
+    const steps = new Map([...this.inlineSteps, ...newSteps]);
+    const members = [...steps].map(([name, result]) => `${JSON.stringify(name)}:${result}`);
+    const fields = [
+      ...(progress === undefined ? [] : [`"progress":${progress}`]),
+      ...(steps.size === 0 ? [] : [`"steps":{${members.join()}}`]),
+    ];
+    const value = checkSize('the progress and the steps stored with it take', `{${fields.join()}}`);
+    await this.commit([op.put(keys.of('notes', this.id), value)]);
+    this.inlineSteps = steps;
+    this.storedProgress = progress;
+  }
+
+  private async readInlineSteps(): Promise<StepResults> {
+    // Without step keys, the replica has delivered `notes/ID` as it is.
+    if (!this.notes.storedSteps) return stepsIn(this.notes);
+    const { kv, keys } = this.context;
+    const entry = await kv.get(keys.of('notes', this.id), PRESENT);
+    return entry === undefined ? new Map() : stepsIn(recordIn<Notes>(entry));
+  }
+
+  private async scanSteps(): Promise<StepResults> {
+    return this.readInlineSteps();
+  }
+}
+
+export function tooManySteps(): KvdError {
+  return new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
+}
+
+function stepsIn({ steps }: Notes): StepResults {
+  return new Map(Object.entries(steps ?? {}).map(([name, result]) => [name, JSON.stringify(result)]));
+}
+
+function checkSize(subject: string, value: string): string {
+  const bytes = Buffer.byteLength(value);
+  if (bytes <= VALUE_BYTES_MAX) return value;
+  throw new KvdError('KVD_TOO_LARGE', `${subject} ${bytes} bytes, and the limit is ${VALUE_BYTES_MAX}`);
+}

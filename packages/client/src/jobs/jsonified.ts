@@ -1,0 +1,55 @@
+/** The types of values after they were stored as JSON. */
+import type { JsonText } from '@kvd/protocol';
+
+/**
+ * What a value of type `T` is after it was stored as JSON and read again: a `Date` is a string, and any other object with
+ * `toJSON()` is what that returns. A type without such objects stays as it is. In generic code it is assignable to `T`.
+ */
+export type Jsonified<T> = Either<true extends HasToJson<T> ? { readonly to: Converted<T> } : false, T>;
+
+/** What `job.step()` resolves with when its function returns `T`: as `Jsonified`, and `undefined` becomes `null`. */
+export type StepResult<T> = Either<
+  true extends HasToJson<T> | IsUndefined<T> ? { readonly to: NullForUndefined<Converted<T>> } : false,
+  T
+>;
+
+/**
+ * `Change['to']` if there is one, else `T`. While `T` is a type parameter, the compiler takes `To` for unknown. The first
+ * branch is then never, so the type is assignable to `T`, and generic wrappers around queues compile without casts.
+ */
+type Either<Change, T> = Change extends { readonly to: infer To } ? (unknown extends To ? never : To) : T;
+
+type Primitive = string | number | boolean | null | undefined;
+type WithToJson<Result = unknown> = { toJSON(...args: never[]): Result };
+
+/** Includes `true` if some part of `T` changes. It looks eight levels deep, because types may be recursive. */
+type HasToJson<T, Levels extends readonly unknown[] = []> = unknown extends T
+  ? false
+  : T extends Primitive
+    ? false
+    : T extends JsonText | WithToJson
+      ? true
+      : Levels['length'] extends 8
+        ? false
+        : T extends readonly (infer Item)[]
+          ? HasToJson<Item, [...Levels, 0]>
+          : { [Key in keyof T]-?: HasToJson<T[Key], [...Levels, 0]> }[keyof T];
+
+type Converted<T> = T extends JsonText
+  ? string | number | boolean | object | null
+  : T extends WithToJson<infer Result>
+    ? unknown extends Result
+      ? string | number | boolean | object | null
+      : Result
+    : T extends readonly (infer Item)[]
+      ? Item[] extends T
+        ? T extends unknown[]
+          ? Jsonified<Item>[]
+          : readonly Jsonified<Item>[]
+        : { [Key in keyof T]: Jsonified<T[Key]> }
+      : T extends Primitive
+        ? T
+        : { [Key in keyof T]: Jsonified<T[Key]> };
+
+type IsUndefined<T> = unknown extends T ? false : T extends undefined ? true : false;
+type NullForUndefined<T> = T extends undefined ? null : T;

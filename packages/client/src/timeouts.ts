@@ -1,0 +1,18 @@
+/** Bounds how long something is waited for. */
+
+/** The longest time that a timer can take. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** Resolves with true as soon as `work` has settled, or with false after `timeoutMs`. The work goes on then. */
+export async function settlesWithin(work: Promise<unknown>, timeoutMs: number): Promise<boolean> {
+  let timer: NodeJS.Timeout | undefined;
+  const late = new Promise<boolean>((resolve) => {
+    timer = setTimeout(resolve, Math.max(0, Math.min(timeoutMs, TIMER_MS_MAX)), false);
+  });
+  const settled = (): boolean => true;
+  try {
+    return await Promise.race([work.then(settled, settled), late]);
+  } finally {
+    clearTimeout(timer);
+  }
+}

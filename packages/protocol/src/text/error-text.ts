@@ -1,0 +1,94 @@
+/**
+ * Describes what was thrown, together with its causes. Node.js often has the real reason only in `cause` (fetch) or in
+ * `errors` (a host with several addresses). Pure, and never throws.
+ */
+import { inspect } from 'node:util';
+
+/** So many errors of a chain or a tree are described at most. */
+const ERRORS_MAX = 12;
+/** Characters kept of a message that has causes or is one, so that a long message does not push out the others. */
+const MESSAGE_LENGTH_MAX = 1_000;
+const UNREADABLE = 'an error that cannot be described';
+
+/** The message of an error, followed by those of its causes: `fetch failed: connect ECONNREFUSED 127.0.0.1:80`. */
+export function errorMessage(thrown: unknown): string {
+  try {
+    return describe(thrown, new Set());
+  } catch {
+    // A getter or a proxy has thrown.
+    return UNREADABLE;
+  }
+}
+
+/** As `error.stack`, with the causes in the first line. That line survives when the text is cut off or shown in a list. */
+export function errorReport(thrown: unknown): string {
+  try {
+    if (!isError(thrown)) return errorMessage(thrown);
+    const message = errorMessage(thrown);
+    const name = String(thrown.name);
+    const head = message === name ? name : `${name}: ${message}`;
+    return `${head}${framesOf(thrown)}`;
+  } catch {
+    return UNREADABLE;
+  }
+}
+
+/** Not only instanceof: node:vm and test runners have realms with an Error of their own. */
+export function isError(thrown: unknown): thrown is Error {
+  return thrown instanceof Error || Object.prototype.toString.call(thrown) === '[object Error]';
+}
+
+function framesOf({ stack, message }: Error): string {
+  if (typeof stack !== 'string') return '';
+  // A message may quote another stack.
+  const messageAt = stack.indexOf(message);
+  const rest = messageAt < 0 ? stack : stack.slice(messageAt + String(message).length);
+  const start = rest.search(/\n\s+at /);
+  return start < 0 ? '' : rest.slice(start);
+}
+
+function describe(thrown: unknown, seen: Set<unknown>): string {
+  const isOutermost = seen.size === 0;
+  seen.add(thrown);
+  const own = ownMessage(thrown);
+  const causes: string[] = [];
+  for (const cause of causesOf(thrown)) {
+    if (seen.has(cause)) continue;
+    if (seen.size >= ERRORS_MAX) {
+      causes.push('…');
+      break;
+    }
+    const text = describe(cause, seen);
+    // Whoever wraps an error often quotes its message.
+    if (!own.includes(text) && !causes.includes(text)) causes.push(text);
+  }
+  if (causes.length === 0) {
+    const text = own === '' && isError(thrown) ? String(thrown.name) : own;
+    return isOutermost ? text : shorten(text);
+  }
+  return own === '' ? causes.join('; ') : `${shorten(own)}: ${causes.join('; ')}`;
+}
+
+function ownMessage(thrown: unknown): string {
+  if (typeof thrown === 'string') return thrown;
+  if (!isError(thrown)) return inspect(thrown, { breakLength: Number.POSITIVE_INFINITY });
+  const message = typeof thrown.message === 'string' ? thrown.message : inspect(thrown.message);
+  const { code } = thrown as { readonly code?: unknown };
+  // The messages of kvd's own errors say what their codes say.
+  if (typeof code !== 'string' || code.startsWith('KVD_') || message.includes(code)) return message;
+  return message === '' ? code : `${message} (${code})`;
+}
+
+/** `error` and `suppressed` are those of a SuppressedError. */
+function causesOf(thrown: unknown): readonly unknown[] {
+  if (!isError(thrown)) return [];
+  const { cause, errors, error, suppressed } = thrown as unknown as Record<string, unknown>;
+  const aggregated: readonly unknown[] = Array.isArray(errors) ? errors.slice(0, ERRORS_MAX) : [];
+  const disposal = thrown.name === 'SuppressedError' ? [error, suppressed] : [];
+  return [...aggregated, ...disposal, cause].filter((each) => each !== undefined && each !== null);
+}
+
+function shorten(message: string): string {
+  const line = message.slice(0, 2 * MESSAGE_LENGTH_MAX).replace(/\s+/g, ' ');
+  return line.length > MESSAGE_LENGTH_MAX ? `${line.slice(0, MESSAGE_LENGTH_MAX)}…` : line;
+}

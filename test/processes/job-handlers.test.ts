@@ -1,0 +1,252 @@
+/** What a handler can rely on: steps, progress, release, the errors that are stored, and closing. All at a follower. */
+import { once } from 'node:events';
+import { runInNewContext } from 'node:vm';
+import type { Job, Worker } from '@kvd/client';
+import t from 'tap';
+import { startCluster } from '../support/cluster.js';
+
+t.setTimeout(200_000);
+
+const cluster = await startCluster({ replicas: 3 });
+t.teardown(() => cluster.close());
+const kv = await cluster.connect(cluster.address(((await cluster.leader()) % 3) + 1));
+t.teardown(() => kv.close());
+const until = (what: string, holds: () => unknown) =>
+  cluster.waitFor(what, async () => ((await holds()) ? true : undefined));
+await until('the cluster version', () =>
+  kv
+    .queue('q')
+    .resume()
+    .then(
+      () => true,
+      () => false,
+    ),
+);
+
+const silent = { onFailed: () => undefined };
+const never = (): Promise<never> => new Promise(() => undefined);
+const down = (): never => {
+  throw Object.assign(new Error('the service is down'), { status: 503 });
+};
+let queues = 0;
+
+/** Runs one job with three attempts, and resolves with what the queue then knows of it. */
+async function runJob(handler: (job: Job) => unknown) {
+  const queue = kv.queue(`job-${(queues += 1)}`, { keepMs: 60_000 });
+  const worker = queue.work(handler, silent);
+  await queue.add(null, { id: 'a/1', backoffMs: 0 });
+  await queue.result('a/1').catch(() => undefined);
+  await worker.close();
+  return queue.get('a/1');
+}
+
+/** Resolves with the next warning of the process that matches. */
+async function warning(pattern: RegExp): Promise<string> {
+  for (;;) {
+    const [{ message }] = (await once(process, 'warning')) as [Error];
+    if (pattern.test(message)) return message;
+  }
+}
+
+t.test('steps with one name are numbered in call order, in a loop and in parallel', async (t) => {
+  const sent: string[] = [];
+  const view = await runJob(async (job) => {
+    const send = (name: string, to: string) =>
+      job.step(name, () => (to === 'eve' && job.attempt === 1 ? down() : (sent.push(to), to)));
+    const results = [await send('send', 'ann'), await send('send#2', 'bob'), await send('send', 'cyd')];
+    const parallel = await Promise.allSettled(['dee', 'eve', 'fay'].map((to) => send('__proto__', to)));
+    return [...results, ...parallel.map((each) => (each.status === 'fulfilled' ? each.value : down()))];
+  });
+  t.strictSame(view?.result, ['ann', 'bob', 'cyd', 'dee', 'eve', 'fay']);
+  t.strictSame(sent, ['ann', 'bob', 'cyd', 'dee', 'fay', 'eve']);
+});
+
+t.test('a loop that skips an item after an error gets the same results in each attempt', async (t) => {
+  const sent: string[] = [];
+  const attempts: unknown[] = [];
+  await runJob(async (job) => {
+    const results = [];
+    for (const to of ['ann', 'bob', 'cyd'])
+      results.push(
+        await job
+          .step('send', () => (to === 'ann' ? down() : (sent.push(to), to)))
+          .catch(({ message, status }: Error & { status: number }) => `${status} ${message}`),
+      );
+    if (attempts.push(results) === 1) down();
+  });
+  const expected = ['503 the service is down', 'bob', 'cyd'];
+  t.strictSame(attempts, [expected, expected]);
+  t.strictSame(sent, ['bob', 'cyd']);
+});
+
+t.test(
+  'a step that succeeded on a retry is not done again, whichever errors the handler retries',
+  async (t) => {
+    class Busy extends Error {}
+    for (const isRetried of [() => true, (error: unknown) => error instanceof Busy]) {
+      let calls = 0;
+      const view = await runJob(async (job) => {
+        const charge = (): Promise<number> =>
+          job
+            .step('charge', () => ((calls += 1) < 3 ? Promise.reject(new Busy()) : calls))
+            .catch((error: unknown) => (isRetried(error) ? charge() : Promise.reject(error)));
+        const receipt = await charge();
+        return job.attempt === 1 ? down() : receipt;
+      });
+      t.match(view, { state: 'done', result: 3, attempt: 2 });
+      t.equal(calls, 3);
+    }
+  },
+);
+
+t.test('changing the result of a step does not change what is stored', async (t) => {
+  const seen: unknown[] = [];
+  await runJob(async (job) => {
+    const result = await job.step('list', () => ({ names: ['ann', 'bob'], at: new Date(0) }));
+    seen.push(structuredClone(result));
+    result.names.shift();
+    await job.setProgress(job.attempt);
+    await job.step(`later ${job.attempt}`, () => undefined);
+    down();
+  });
+  t.strictSame(seen, Array(3).fill({ names: ['ann', 'bob'], at: '1970-01-01T00:00:00.000Z' }));
+});
+
+t.test('a result that cannot be stored fails the job at once, even if the handler catches it', async (t) => {
+  const results = [new Map(), 1n, 'x'.repeat(1024 * 1024), { toJSON: down }];
+  for (const result of results) {
+    let calls = 0;
+    const view = await runJob(async (job) => {
+      for (let i = 0; i < 3; i += 1) await job.step('notify', () => ((calls += 1), result)).catch(() => null);
+    });
+    t.match(view, {
+      state: 'failed',
+      attempt: 1,
+      error: /^KvdError: the result of step 'notify' cannot be stored/,
+    });
+    t.equal(calls, 1);
+  }
+});
+
+t.test(
+  'progress that nobody awaits is coalesced, stored before the end, and harmless after it',
+  async (t) => {
+    let ended: Job | undefined;
+    const before = await kv.revision();
+    const warned = warning(/progress of job 'a\/1' is not stored.*NaN/);
+    const view = await runJob((job) => {
+      ended = job;
+      void job.setProgress(Number.NaN);
+      for (let i = 1; i <= 1_000; i += 1) void job.setProgress(i);
+    });
+    t.match(view, { state: 'done', progress: 1_000 });
+    t.ok((await kv.revision()) - before < 20);
+    await warned;
+    await t.resolves(ended?.setProgress('late') as Promise<void>);
+    t.notOk(ended?.signal.aborted);
+
+    const queue = kv.queue('cancelled');
+    const begun: Job[] = [];
+    const worker = queue.work((job) => (begun.push(job), never()));
+    await queue.add(null, { id: 'a' });
+    await until('the job', () => begun.length);
+    await Promise.all([queue.cancel('a'), begun[0]?.setProgress(1), begun[0]?.setProgress(2)]);
+    await t.resolves(begun[0]?.setProgress(3) as Promise<void>);
+    await worker.close();
+  },
+);
+
+t.test('the first line of a stored error names its causes', async (t) => {
+  const refused = Object.assign(new Error('no connection'), { code: 'ECONNREFUSED' });
+  const thrown = new TypeError('x'.repeat(5_000), { cause: new AggregateError([refused, 'too slow']) });
+  const view = await runJob(() => Promise.reject(thrown));
+  t.match(view?.error, /^TypeError: x+…: no connection \(ECONNREFUSED\); too slow\n +at /);
+  const foreign = await runJob(() =>
+    runInNewContext('throw new Error("outer", { cause: new Error("inner") })'),
+  );
+  t.match(foreign?.error, /^Error: outer: inner\n/);
+});
+
+t.test('a handler that blocks for longer than ttlMs is told so', async (t) => {
+  const queue = kv.queue('blocked');
+  const warned = warning(/job 'a' of queue 'blocked' may run again/);
+  const block = () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_500);
+  const stall = async (job: Job) => (block(), once(job.signal, 'abort'));
+  const worker = queue.work(stall, { ttlMs: 1_000, ...silent });
+  await queue.add(null, { id: 'a', attempts: 1 });
+  t.match(await warned, /event loop of this process was blocked.*ttlMs is 1000/);
+  await t.rejects(queue.result('a'), { message: /event loop of this process was blocked/ });
+  await worker.close();
+});
+
+t.test('a handler or onFailed may await close(), and its job ends as usual', async (t) => {
+  const queue = kv.queue<string>('closing', { keepMs: 60_000 });
+  const ended: string[] = [];
+  await Promise.all(['closes', 'also closes', 'slow'].map((id) => queue.add(id, { id })));
+  let begun = 0;
+  const worker: Worker<string> = queue.work(
+    async (job) => {
+      begun += 1;
+      await until('all handlers', () => begun === 3);
+      await (job.id === 'slow' ? kv.put('other', '') : worker.close());
+      return ended.push(job.id);
+    },
+    { concurrency: 3 },
+  );
+  t.equal(await queue.result('slow'), 1, 'close() has waited for the other job');
+  await Promise.all([queue.result('closes'), queue.result('also closes')]);
+  await until(
+    'the end of the worker',
+    async () => (await kv.count({ prefix: 'kvd/queue/closing/worker/' })) === 0,
+  );
+
+  await queue.add('fails', { attempts: 1 });
+  await new Promise<void>((resolve) => {
+    const failing: Worker<string> = queue.work(down, {
+      onFailed: async () => resolve(await failing.close()),
+    });
+  });
+});
+
+t.test('close() that a handler only starts waits for that handler', async (t) => {
+  const queue = kv.queue('starting', { keepMs: 60_000 });
+  await queue.add(null, { id: 'a' });
+  const state = await new Promise((resolve) => {
+    const worker: Worker = queue.work(async () => {
+      void worker.close().then(async () => resolve((await queue.get('a'))?.state));
+      for (let i = 0; i < 5; i += 1) await kv.put('other', '');
+    });
+  });
+  t.equal(state, 'done');
+});
+
+t.test('close() keeps its timeout while onFailed hangs', async (t) => {
+  const queue = kv.queue('hanging');
+  let isCalled = false;
+  const worker = queue.work(down, { onFailed: () => ((isCalled = true), never()) });
+  await queue.add(null, { attempts: 1 });
+  await until('onFailed', () => isCalled);
+  await t.resolves(worker.close({ timeoutMs: 10 }));
+  await until(
+    'the end of the worker',
+    async () => (await kv.count({ prefix: 'kvd/queue/hanging/worker/' })) === 0,
+  );
+});
+
+t.test('close() returns while the cluster is down, long before the lease ends', async (t) => {
+  const queue = kv.queue('outage');
+  const options = { ttlMs: 600_000 };
+  const begun: Job[] = [];
+  const busy = queue.work((job) => (begun.push(job), never()), options);
+  await queue.add(null);
+  await until('the job', () => begun.length);
+  const idle = queue.work(never, options);
+  await until('both workers', async () => (await kv.count({ prefix: 'kvd/queue/outage/worker/' })) === 2);
+  await Promise.all([1, 2, 3].map((id) => cluster.kill(id)));
+  const starting = queue.work(never, options);
+  const startMs = performance.now();
+  await Promise.all([busy, idle, starting].map((worker) => worker.close({ timeoutMs: 100 })));
+  t.ok(performance.now() - startMs < 4_000, 'sooner than one request times out');
+  t.match(begun[0]?.signal.reason, { code: 'KVD_CLOSED' });
+  t.notOk([busy, idle, starting].some(({ signal }) => signal.aborted));
+});
