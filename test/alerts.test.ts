@@ -69,6 +69,7 @@ const CASES: Readonly<Record<string, Cases>> = {
   },
   KvdNotReady: simply('kvd_ready 1', NO, '1x19 0'),
   KvdStopped: simply('kvd_role 1 role="stopped"', YES, NO, { 'kvd_role 1 role="follower"': YES }),
+  KvdApplyFailed: simply('kvd_apply_failed_slot 1', always(17), NO),
   KvdLeaderChanges: {
     fires: {
       'leaders are lost': {

@@ -37,6 +37,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Replica {{ $labels.replica }} runs, but does not vote. `kvctl status` says why, and what helps."
+      - alert: KvdApplyFailed
+        expr: kvd_apply_failed_slot > 0
+        labels: { severity: critical }
+        annotations:
+          summary: 'A bug stops replica {{ $labels.replica }} at slot {{ $value | printf "%.0f" }}. `kvctl status` names the command, and RECOVERY.md has the procedure.'
       - alert: KvdLeaderChanges
         expr: sum(increase(kvd_elections_won_total[1h])) > 5
         labels: { severity: warning }

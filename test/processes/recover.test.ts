@@ -250,8 +250,11 @@ test('recover refuses the directory of a running replica, which goes on', async 
   t.equal((await planOf([cluster.dataDir(1)])).code, 0, 'the only replica has every write');
 });
 
-test('the commands of docs/RECOVERY.md work as written', async (t) => {
-  const page = readFileSync(path.join(root, 'docs', 'RECOVERY.md'), 'utf8');
+test('the commands of docs/RECOVERY.md for a lost majority work as written', async (t) => {
+  // apply-failure.test.ts runs the rest of the page.
+  const [page = ''] = readFileSync(path.join(root, 'docs', 'RECOVERY.md'), 'utf8').split(
+    '\n## A command cannot be applied',
+  );
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();

@@ -2,12 +2,14 @@
  * Says what is wrong with a cluster, the worst first, in sentences that need no knowledge of Paxos, each with the
  * command that helps. `kvctl status` and the console show the same. Pure: what is known is handed in.
  */
+import { isStuck, judgeApplyFailures } from './apply-findings.js';
 import {
   alarm,
   type Finding,
   hasBadCertificate,
   type Health,
   isDiskFull,
+  listed,
   listIn,
   note,
   numberIn,
@@ -32,6 +34,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
   const up = voters.length - missing.length;
   const cluster = { replicas, nowMs, isLocal, voters, missing, up, majority };
   return [
+    ...judgeApplyFailures(replicas),
     ...judgeMajority(cluster),
     ...judgeStates(replicas),
     ...judgeExposure(replicas),
@@ -68,6 +71,8 @@ function judgeMajority({ replicas, isLocal, voters, missing, up, majority }: Sur
     if (voters.length - away.length >= majority) return [alarm(0, sentence, ended.length > 0 ? RENEW : '')];
     return [alarm(0, `${sentence} If they are gone for good, make a new cluster of what is left.`, RECOVER)];
   }
+  // Stuck replicas do not lead, and have a finding of their own.
+  if (!hasLeader && replicas.some(isStuck)) return [];
   if (replicas.length > 0 && !hasLeader)
     return [
       alarm(
@@ -167,9 +172,4 @@ function judgeExposure(replicas: readonly ReplicaHealth[]): Finding[] {
   return [...byReason].map(([reason, ids]) =>
     warning(ids.length === 1 ? (ids[0] ?? 0) : 0, `Strangers can use ${listed(ids)}: ${reason}.`),
   );
-}
-
-function listed(ids: readonly number[]): string {
-  const name = ids.length === 1 ? 'replica' : 'replicas';
-  return `${name} ${ids.join(', ').replace(/, (\d+)$/, ' and $1')}`;
 }

@@ -19,7 +19,7 @@ export const alarm = finding('alarm');
 export const warning = finding('warning');
 export const note = finding('note');
 
-type Fields = Readonly<Record<string, unknown>>;
+export type Fields = Readonly<Record<string, unknown>>;
 
 /** What is known of a replica. */
 export interface ReplicaHealth {
@@ -80,4 +80,10 @@ export function isDiskFull({ status }: ReplicaHealth): boolean {
 /** True for a replica that runs, but shows a certificate that has ended. */
 export function hasBadCertificate({ error }: ReplicaHealth): boolean {
   return /its certificate (has expired|was revoked)/.test(error);
+}
+
+/** Names replicas in a sentence: "replicas 1, 2 and 3". */
+export function listed(ids: readonly number[]): string {
+  const name = ids.length === 1 ? 'replica' : 'replicas';
+  return `${name} ${ids.join(', ').replace(/, (\d+)$/, ' and $1')}`;
 }

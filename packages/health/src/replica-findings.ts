@@ -1,4 +1,5 @@
 /** What is wrong with one replica. */
+import { isStuck } from './apply-findings.js';
 import {
   alarm,
   fieldsIn,
@@ -41,7 +42,7 @@ export interface Surroundings extends Health {
 
 export function* judgeReplica(replica: ReplicaHealth, cluster: Surroundings): Iterable<Finding> {
   if (replica.error !== '') return yield unreachable(replica, cluster);
-  yield* judgeWork(replica, cluster);
+  if (!isStuck(replica)) yield* judgeWork(replica, cluster);
   yield* judgeDisk(replica, cluster);
   yield* judgeTokens(replica);
   yield* judgeClock(replica);

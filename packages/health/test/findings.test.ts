@@ -189,3 +189,25 @@ test('a new replica of a recovered cluster is not a billion steps behind', async
     'note: Replica 3 has no data yet, and catches up by itself.',
   ]);
 });
+
+test('replicas that are stuck on a command get one alarm, which names it and the way out', async (t) => {
+  const brief = { slot: 51, index: 2, type: 'txn', error: 'RangeError' };
+  const command = { type: 'txn', keys: [{ key: 'a\u001b[2J' }, { keyBase64: '/w==' }], token: 'shop' };
+  const stuck = (id: number, applyFailure: object): ReplicaHealth =>
+    up(id, { role: 'follower', ready: false, reason: 'it is stuck', chosenThrough: 500, applyFailure });
+  const all = (applyFailure: object): string[] => said(...[1, 2, 3].map((id) => stuck(id, applyFailure)));
+  const [only, ...others] = all({ ...brief, details: { command, message: 'too deep' } });
+  t.same(others, [], 'nothing about elections, or about catching up');
+  t.match(
+    only,
+    'replicas 1, 2 and 3 at slot 51: command 51:2 (txn "a\\u001b[2J" base64:/w==, token "shop") fails with RangeError: too deep.',
+  );
+  t.match(only, 'RECOVERY.md');
+  t.match(all(brief), [/command 51:2 \(txn\) fails with RangeError \(an admin's token shows more\)/]);
+  t.match(all({ ...brief, index: null, type: null }), [/the work for the batch as a whole fails/]);
+  const past = { appliedThrough: 60, chosenThrough: 60 };
+  t.match(
+    said(up(1, past), up(2, past), stuck(3, brief))[0],
+    /stops replica 3 .*applied by replicas 1 and 2, so a snapshot/,
+  );
+});

@@ -46,6 +46,7 @@ const GLOBALS = [
 /** Options that every command uses, if only for errors. */
 const EVERYWHERE = ['output', 'token-file', 'help', 'version'];
 
+const APPLY_FAILURE = 'test/processes/apply-failure.test.ts';
 const ARCHIVE = 'packages/kvctl/test/archive.test.ts';
 const BENCH = 'packages/kvctl/test/bench.test.ts';
 const CERT = 'packages/kvctl/test/cert.test.ts';
@@ -253,6 +254,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     words: ['recover', 'apply', 'DATA', '--data', 'SCRIPT', '--peers', '1=127.0.0.1:1'],
     option: ['--scratch', '/does/not/exist'],
   },
+  'recover plan --skip': APPLY_FAILURE,
+  'recover apply --skip': APPLY_FAILURE,
+  'recover apply --delete-key': APPLY_FAILURE,
   'recover apply --data': RECOVER,
   'recover apply --peers': RECOVER,
   'recover apply --revision-step': SEED,

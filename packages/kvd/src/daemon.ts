@@ -695,6 +695,7 @@ class RunningDaemon implements Daemon {
       hasTls: this.#certificates !== null,
       isNew: this.#directory.opened.state.appliedThrough === 0,
       hasLeader: () => this.status().leader !== 0,
+      isStuck: () => this.status().applyFailure !== undefined,
       refusalOf: (needs, token) => this.#replica.refusalOf(needs, token),
       ask: (token, timeoutMs) => this.#requesters.of(token).request({ ...WHO_AM_I, timeoutMs }),
     });

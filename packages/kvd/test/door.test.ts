@@ -14,6 +14,7 @@ const REFUSED: Refusal = { code: 'KVD_FORBIDDEN', message: 'as of here' };
 interface World {
   leader: AuthReport | Response | 'silent' | null;
   here: Refusal | null;
+  isStuck?: boolean;
 }
 
 function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Door {
@@ -23,6 +24,7 @@ function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Door {
     hasTls: isNewWithTls,
     hasLeader: () => world.leader !== null,
     refusalOf: () => world.here,
+    isStuck: () => world.isStuck ?? false,
     ask: async () => {
       const { leader } = world;
       if (leader === null || leader === 'silent') return new Promise(() => undefined);
@@ -153,4 +155,14 @@ test('invented tokens leave room for the questions about tokens that are known',
   t.equal(await door.refusalOf(ADMIN, 'root'), null);
   for (const answer of waiting) answer();
   t.ok((await Promise.all(others)).every((verdict) => verdict !== null));
+});
+
+test('a new replica with TLS that is stuck on an apply failure judges by its own state', async (t) => {
+  const world: World = { leader: null, here: null };
+  const door = doorOf(false, world, true);
+  t.match(await door.refusalOf(ANY_TOKEN, 'a'), { code: 'KVD_UNAVAILABLE' });
+  world.isStuck = true;
+  t.equal(await door.refusalOf(ANY_TOKEN, 'a'), null);
+  world.here = REFUSED;
+  t.equal(await door.refusalOf(ANY_TOKEN, 'b'), REFUSED);
 });

@@ -21,6 +21,7 @@ import type {
 } from '@kvd/protocol';
 import type { HistoryBounds, HistoryKept } from './leadership/retention.js';
 import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
+import type { ApplyFailure } from './state/apply-failure.js';
 
 /** The roles of a replica that can be killed and rebuilt on their own (chaos). */
 export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
@@ -157,6 +158,8 @@ export interface ReplicaStatus {
   readonly ready: boolean;
   /** Why the others should not count on this replica yet, although it answers. Absent: they may. */
   readonly catchingUp?: string;
+  /** Present while the replica is stuck: applying this slot has failed at least twice, and not because of the disk. */
+  readonly applyFailure?: ApplyFailure;
   readonly down: readonly PaxosRole[];
   /** Are rights on, as far as this replica knows? A witness never does. */
   readonly needsToken: boolean;
@@ -201,7 +204,7 @@ export interface ReplicaListeners {
   readonly onFailure?: (failure: ReplicaFailure) => void;
   /** The state begins to be flushed, or read anew. Returns what is called at the end of that. */
   readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
-  /** A state that could not be believed, for this reason, was replaced by that of a peer. */
+  /** A state that was damaged or had diverged, for this reason, was replaced by that of a peer. */
   readonly onStateRebuilt?: (reason: string) => void;
   /** Called when the owner of a peer sent this with tellOwner(). `body` is a view on the received frame. */
   readonly onOwnerMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;

@@ -4,6 +4,7 @@ export type * from './ports.js';
 export * from './steps/step.js';
 export { StepOrder, type ToldStep } from './steps/step-order.js';
 export { waitsFor } from './requests/job-desk.js';
+export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export { DIGEST_SLOTS } from './state/state-digests.js';
 export { Replica } from './replica.js';
 export * from './wire/batch.js';

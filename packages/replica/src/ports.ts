@@ -128,6 +128,9 @@ export interface StateMachine {
    *
    * Returns one result for each command of a batch, in order; none if the batch did nothing because its
    * leader was overtaken.
+   *
+   * An ApplyError, from here or from prepare(), means a bug in the state machine. Any other error means that its disk
+   * failed. After either, the state must be reloaded.
    */
   apply(slot: Slot, value: Value): readonly CommandResult[];
 

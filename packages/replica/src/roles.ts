@@ -64,7 +64,7 @@ export class Roles {
         node.step({ type: 'persisted', marker: recovered.marker });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);
         // While the state is distrusted, this replica must not lead.
-        if (keeper.trouble === '') node.restoreRole('proposer', recovered);
+        if (keeper.trust.isTrusted) node.restoreRole('proposer', recovered);
         tracer.event('warn', 'log-recovered', { marker: recovered.marker });
         done(null);
       };
@@ -76,7 +76,7 @@ export class Roles {
     const { keeper, node, ports, tracer, steps, watches } = this.replica;
     this.restoring.delete(role);
     if (!this.replica.down.delete(role)) return;
-    if (role !== 'proposer' || keeper.trouble === '') node.restoreRole(role, ports.log.recovered);
+    if (role !== 'proposer' || keeper.trust.isTrusted) node.restoreRole(role, ports.log.recovered);
     tracer.event('info', 'role-restored', { role, chosenThrough: node.chosenThrough });
     steps.tell({ type: 'role-restored', role });
     if (role === 'learner') watches.onStateReplaced();

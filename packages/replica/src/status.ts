@@ -8,7 +8,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
   const { node, driver, identity, ports, options } = replica;
   const { phase, votes, founded, leader, ballot, clusterId } = node.status();
   const { state } = ports;
-  const { copying } = replica.keeper;
+  const { copying, applyFailure } = replica.keeper;
   const [role, reason] = roleOf(replica, phase, votes, founded);
   const catchingUp = whyCatchingUp(replica);
   const busiest = replica.requests.shares.busiest((token) => state.rights.nameOf(token));
@@ -28,6 +28,7 @@ export function describeStatus(replica: Parts): ReplicaStatus {
     incarnation: identity.incarnation,
     ready: isReady(replica, leader),
     ...(catchingUp !== '' && { catchingUp }),
+    ...(applyFailure !== null && { applyFailure }),
     down: [...replica.down],
     needsToken: state.rights.enabled,
     pendingRequests: replica.requests.unanswered,

@@ -4,6 +4,7 @@ import { test } from 'tap';
 import type { LogDriver } from '../src/log/log-driver.js';
 import type { LogStore, StateMachine } from '../src/ports.js';
 import { Applier } from '../src/state/applier.js';
+import { ApplyError } from '../src/state/apply-failure.js';
 
 type Loading = 'nothing to load' | 'loaded at once' | 'loaded later';
 
@@ -56,4 +57,44 @@ test('slots are applied in order and each once, whenever what they read is there
         if (isLater) await ended;
         t.same(slots, [1, 2, 3, 4], `${first}, ${second}, ${third}`);
       }
+});
+
+test('a slot at which apply threw is tried again only after the slots before it are flushed', async (t) => {
+  const durableAtAttempts: Slot[] = [];
+  const state = {
+    appliedThrough: 0,
+    durableThrough: 0,
+    prepare: () => true,
+    apply(slot: Slot) {
+      if (slot === 3) {
+        durableAtAttempts.push(state.durableThrough);
+        throw new ApplyError({ slot, index: null, type: null, error: 'Error' });
+      }
+      state.appliedThrough = slot;
+      return [];
+    },
+    freeze: (): Slot => state.appliedThrough,
+    writeFrozen(done: (error: null) => void) {
+      state.durableThrough = state.appliedThrough;
+      done(null);
+    },
+  };
+  const ignore = (): void => {};
+  const handler = {
+    onApplied: ignore,
+    onAppliedLate: ignore,
+    onStateBehindLog: ignore,
+    onStateFailure: ignore,
+    wantChosenThrough: ignore,
+  };
+  const driver = { chosenThrough: 3 } as LogDriver;
+  const applier = new Applier(state as unknown as StateMachine, {} as LogStore, driver, 50, handler);
+  for (let attempt = 1; attempt <= 2; attempt += 1) {
+    state.appliedThrough = state.durableThrough;
+    applier.resume();
+    applier.push([1, 2, 3].map((slot) => ({ slot, value: { type: 'noop' } })));
+    applier.pump(3);
+    applier.pump(3);
+  }
+  t.same(durableAtAttempts, [0, 2]);
 });

@@ -103,7 +103,7 @@ export class BackupError extends ErrorOfKind<BackupErrorKind> {
  * `damaged`: a file is not what was written. `no-archive`: the folder is not an archive. `newer-format`: a later version
  * of kvd wrote it. `locked`: another process writes to it. `other-cluster`: it is of another cluster. `out-of-range`:
  * the archive does not have this moment. `ambiguous`: it has several that may be meant. `differs`: the log makes another
- * state here than it made on the replicas.
+ * state here than it made on the replicas. `apply-failed`: an entry before this moment cannot be applied.
  */
 type ArchiveErrorKind =
   | 'damaged'
@@ -113,7 +113,8 @@ type ArchiveErrorKind =
   | 'other-cluster'
   | 'out-of-range'
   | 'ambiguous'
-  | 'differs';
+  | 'differs'
+  | 'apply-failed';
 
 export class ArchiveError extends ErrorOfKind<ArchiveErrorKind> {
   override name = 'ArchiveError';

@@ -7,6 +7,7 @@ import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, Slo
 import { counted, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { tableOf } from '../io/fitted-table.js';
+import { skipOptions, skippedJson, skippedText } from './skipped-commands.js';
 
 /** Longer lists are cut. -o json has all of them. */
 const COMMANDS_SHOWN = 5;
@@ -30,7 +31,7 @@ export function planText(plan: RecoveryPlan): string {
 /** Says in sentences what may be lost. Empty when nothing can be. */
 export function missingText(plan: RecoveryPlan): string[] {
   const { unseen, outOfReach, voters, slots, recovered, salvaged } = plan;
-  const lines: string[] = [];
+  const lines = skippedText(plan.skipped);
   if (recovered === null) lines.push('NO STATE CAN BE RECOVERED from these directories.');
   if (salvaged !== null) lines.push(...salvagedText(plan, salvaged));
   else if (outOfReach !== null)
@@ -188,13 +189,13 @@ function commandsText(commands: readonly DescribedCommand[]): string {
   return [...shown, ...(more > 0 ? [`… and ${more} more`] : [])].join('\n');
 }
 
-function recoveredText({ recovered, salvaged, nothingLost }: RecoveryPlan): string[] {
+function recoveredText({ recovered, salvaged, nothingLost, skipped }: RecoveryPlan): string[] {
   if (recovered === null) return [];
   const { base, baseSlot, slot, revision, stateHash, contentHash } = recovered;
   const begin = base === null ? 'the logs alone' : `the state of ${base} at slot ${baseSlot}`;
   const from =
     salvaged === null ? `${begin}, and the logs through slot ${slot}` : `what is whole of ${begin}`;
-  const flag = nothingLost ? '' : ' --accept-loss';
+  const flag = nothingLost ? '' : `${skipOptions(skipped)} --accept-loss`;
   return [
     `recovered: ${from}: revision ${revision}, state ${stateHash}, contents ${contentHash}`,
     `next: kvctl recover apply --data NEW --peers 1=HOST:PORT,…${flag} and the same directories`,
@@ -224,6 +225,7 @@ export function planJson(plan: RecoveryPlan): JsonFields {
     startFrom: startFrom && { directory: startFrom.directory, replica: startFrom.replicaId },
     recovered,
     salvaged: salvagedJson(plan),
+    skipped: plan.skipped.map(skippedJson),
   };
 }
 

@@ -3,16 +3,21 @@ import type { Recovery } from '@kvd/store';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type Store, withStore } from '../backup/with-store.js';
-import { flag, many, maybe } from '../cli/option-kinds.js';
+import { flag, many, maybe, several } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
 import { type Args, command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { EXIT, refused } from '../errors.js';
+import { parseBytes, printable } from '../io/bytes.js';
 
 const survivors = {
   directories: many('data directories of survivors, which must not run; they are only read'),
   scratch: maybe('copy the directories to here; needs as much room [the temporary directory]'),
+  skip: several(
+    'leave out a command that cannot be applied: SLOT:INDEX, SLOT:clock, or failing for all that fail',
+  ),
 };
 
 /** It draws tables, which other commands need not load. */
@@ -34,25 +39,29 @@ export const RECOVERY: Rows = {
 
   'recover apply <directories..>': command({
     about: 'make a new cluster as planned',
-    uses: [],
+    uses: ['hex', 'base64'],
     has: {
       directories: survivors.directories,
       ...NEW_CLUSTER,
       'accept-loss': flag('go on even if acknowledged writes may be lost'),
+      skip: survivors.skip,
+      'delete-key': several('delete this key from the new cluster, because it would stop that, too'),
       scratch: survivors.scratch,
     },
     run: (context, args) =>
       withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
-        const { nothingLost } = recovery.plan;
+        const { nothingLost, skipped } = recovery.plan;
+        const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
         const missing = (await planTexts()).missingText(recovery.plan);
-        if (!nothingLost && !args.acceptLoss)
+        // For a failing command that is not skipped, seed() has the more useful refusal.
+        if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
           throw refused(`${missing.join(' ')} Read the plan; --accept-loss goes on anyway.`);
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
           directories: made,
           ...rest
-        } = await recovery.seed({ directory, members, revisionStep });
+        } = await recovery.seed({ directory, members, revisionStep, deleteKeys });
         const directories = made.map(({ replicaId, incarnation, path }) => ({
           replica: replicaId,
           incarnation,
@@ -62,9 +71,20 @@ export const RECOVERY: Rows = {
           `new cluster ${clusterId}: ${rest.keys} keys, revision ${rest.revision}, contents ${rest.contentHash}`,
           ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
           ...missing,
+          ...deleteKeys.map((key) => `DELETED: the key ${printable(key)}`),
           'An archive of the old cluster does not follow this one: give kvctl archive run a new folder.',
         ];
-        await context.out.result({ cluster: clusterId, nothingLost, ...rest, directories }, lines.join('\n'));
+        await context.out.result(
+          {
+            cluster: clusterId,
+            nothingLost,
+            ...rest,
+            directories,
+            skipped: skipped.map(skippedJson),
+            deletedKeys: args.deleteKey,
+          },
+          lines.join('\n'),
+        );
       }),
   }),
 };
@@ -72,9 +92,10 @@ export const RECOVERY: Rows = {
 /** Runs `work` on private copies of the directories. They are removed at the end, also after a signal. */
 function withRecovery<T>(
   { out }: Context,
-  { directories, scratch }: Args<typeof survivors>,
+  { directories, scratch, skip }: Args<typeof survivors>,
   work: (recovery: Recovery, store: Store) => Promise<T>,
 ): Promise<T> {
+  const requests = skip.map(parseSkip);
   return withStore(async (store) => {
     const place = makeScratch(scratch ?? tmpdir());
     const remove = (): void => rmSync(place, { recursive: true, force: true });
@@ -86,6 +107,7 @@ function withRecovery<T>(
     try {
       const recovery = await store.openRecovery(directories, {
         scratch: place,
+        skip: requests,
         onWait: (reason) => {
           if (reason !== null) out.note(`waits for the disk: ${reason}`);
         },

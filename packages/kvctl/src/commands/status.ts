@@ -20,6 +20,7 @@ import { unlessAborted } from '../stop.js';
 
 /** Fields that a replica tells only when they matter. */
 const SOMETIMES = [
+  'applyFailure',
   'roomLeftBytes',
   'twins',
   'clockOffsetMs',
@@ -270,6 +271,7 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   // The leader's note says more, such as what is being done about it. Only a replica that has stopped knows
   // more itself.
   const isStopped = textOf(report, 'role') === 'stopped' && reason !== '';
+  if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
   const why = leaderNote === '' || isStopped ? reason : leaderNote;
   if (ready === false) notes.push(why === '' ? 'not ready' : `not ready: ${why}`);
   else if (why !== '') notes.push(why);

@@ -91,6 +91,13 @@ export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Fields {
   };
 }
 
+/** The status for a token that is no admin's. It must not learn the keys or the author of another client's command. */
+export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
+  if (status.applyFailure === undefined) return status;
+  const { details: _details, ...applyFailure } = status.applyFailure;
+  return { ...status, applyFailure };
+}
+
 /** How far a copy of another replica's state is. `ofBytes` and `leftMs` are about right; null: not known. */
 function progressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,

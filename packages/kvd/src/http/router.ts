@@ -35,6 +35,7 @@ import {
   readyAnswer,
   setChaos,
   statusJson,
+  withoutAdminDetails,
 } from './admin-routes.js';
 import { members } from './member-routes.js';
 import { getAuth, postAuth } from './auth-routes.js';
@@ -59,7 +60,7 @@ import type { WatchStreams } from './watch-routes.js';
 
 /** The objects that the routes use. */
 export interface HttpTargets {
-  readonly replica: Pick<ReplicaApi, 'status' | 'takeTurn'>;
+  readonly replica: Pick<ReplicaApi, 'status' | 'takeTurn' | 'refusalOf'>;
   readonly requesters: Requesters;
   readonly door: Pick<Door, 'refusalOf'>;
   /** Is TLS required here? */
@@ -131,7 +132,11 @@ const ROUTES: Readonly<Record<string, Route>> = {
   '/metrics': { needs: ANY_TOKEN, GET: async (_, { metrics }) => metricsAnswer(await metrics.text()) },
   '/v1/status': {
     needs: ANY_TOKEN,
-    GET: (_, { replica, facts }) => jsonAnswer(200, statusJson(replica.status(), facts())),
+    GET: ({ token }, { replica, facts }) => {
+      const status = replica.status();
+      const isAdmin = replica.refusalOf(ADMIN, token) === null;
+      return jsonAnswer(200, statusJson(isAdmin ? status : withoutAdminDetails(status), facts()));
+    },
   },
   '/v1/hour': { needs: ANY_TOKEN, GET: plain(async (_, { hour }) => jsonAnswer(200, await hour.json())) },
   '/v1/slots': { needs: ADMIN, GET: (call, { slots }) => slots.serve(call) },

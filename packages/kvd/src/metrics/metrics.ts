@@ -144,6 +144,13 @@ export class Metrics {
           'Every slot up to this one is applied here',
           (now) => now.appliedThrough,
         ],
+        [
+          'kvd_apply_failed_slot index type',
+          'The slot that this replica is stuck on, with the index and type of the command that apply fails on; 0: none',
+          ({ applyFailure: failure }) => ({
+            [failure?.index ?? '']: { [failure?.type ?? '']: failure?.slot },
+          }),
+        ],
         ['kvd_cut_through_slot', 'Slots up to this one are no longer in the log', (now) => now.cutThrough],
         ['kvd_revision', 'Latest revision', (now) => now.revision],
         ['kvd_pending_requests', 'Requests that wait for an answer', (now) => now.pendingRequests],

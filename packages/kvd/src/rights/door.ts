@@ -28,6 +28,8 @@ interface DoorMeans {
   readonly refusalOf: (needs: readonly Need[], token: TokenId) => Refusal | null;
   /** Was the state of this replica empty at its start? */
   readonly isNew: boolean;
+  /** Is the replica stuck on an apply failure? Default: no. */
+  readonly isStuck?: () => boolean;
   /** Sends the leader an `auth` request with the token, which may take this long. */
   readonly ask: (token: TokenId, timeoutMs: number) => Promise<Response>;
 }
@@ -100,7 +102,9 @@ export class Door {
   refusalOf(needs: readonly Need[], token: TokenId): Promise<Refusal | null> | null {
     if (needs.length === 0) return null;
     const { refusalOf: judgeHere } = this.#means;
-    if (this.#isBlind) return this.#ask(needs, token, () => this.#remembered(needs, token));
+    // A stuck cluster has no leader to ask. The state then counts as it would after a restart.
+    if (this.#isBlind && this.#means.isStuck?.() !== true)
+      return this.#ask(needs, token, () => this.#remembered(needs, token));
     const here = judgeHere(needs, token);
     return here === null && !needsAdmin(needs) ? null : this.#ask(needs, token, () => here);
   }

@@ -9,6 +9,7 @@ import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
 import { type CommandResult, PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { LogDriver } from '../log/log-driver.js';
 import type { LogStore, StateMachine } from '../ports.js';
+import { ApplyError } from './apply-failure.js';
 
 export interface ApplierHandler {
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void;
@@ -49,6 +50,8 @@ export class Applier {
   /** A write of the state is under way, perhaps one from before the last pause. */
   private writing = false;
   private dirtyTicks = 0;
+  /** The slot at which apply threw last; 0: it never did. */
+  private failedSlot: Slot = 0;
 
   constructor(
     private readonly state: StateMachine,
@@ -79,6 +82,10 @@ export class Applier {
   /** Applies what can be applied now. `chosenThrough` is how far the core knows. */
   pump(chosenThrough: Slot): void {
     while (!this.busy && !this.paused && this.state.appliedThrough < chosenThrough) {
+      if (this.mustFlushBeforeRetry) {
+        this.flush();
+        return;
+      }
       const entry = this.takeNext(this.state.appliedThrough + 1);
       if (!entry) {
         this.replay(this.state.appliedThrough + 1, chosenThrough);
@@ -176,6 +183,15 @@ export class Applier {
     if (this.isFull) this.flush();
   }
 
+  /**
+   * A slot at which apply threw is tried again only when everything before it is on disk. Otherwise each reload of a stuck
+   * replica would undo the last changes for a while, such as the revocation of a token.
+   */
+  private get mustFlushBeforeRetry(): boolean {
+    const { appliedThrough, durableThrough } = this.state;
+    return appliedThrough + 1 === this.failedSlot && durableThrough < appliedThrough;
+  }
+
   /** Is there enough to flush? */
   private get isFull(): boolean {
     return this.state.dirtyKeys >= FLUSH_KEYS || this.state.dirtyBytes >= FLUSH_BYTES;
@@ -242,6 +258,7 @@ export class Applier {
   }
 
   private fail(error: Error): void {
+    if (error instanceof ApplyError) this.failedSlot = error.failure.slot;
     this.pause();
     this.handler.onStateFailure(error);
   }

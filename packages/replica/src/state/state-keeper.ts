@@ -20,6 +20,7 @@ import type { LogDriver } from '../log/log-driver.js';
 import { logHeadOf } from '../log/log-head.js';
 import type { Ground, Tracer } from '../ground.js';
 import { Applier, type ApplierHandler } from './applier.js';
+import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
 import { StateDigests } from './state-digests.js';
 import { durableThrough, StateTrust } from './state-trust.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
@@ -30,6 +31,8 @@ import type { Membership } from '../membership/membership.js';
 const SNAPSHOT_PATIENCE_MS = 30_000;
 /** Time between two attempts to mend the state. */
 const REPAIR_EVERY_MS = 1000;
+/** The same while the replica is stuck on an apply failure. Each attempt reloads the state, and few succeed. */
+const STUCK_REPAIR_EVERY_MS = 5000;
 const RELOAD_TRIAL_MS = 60_000;
 /** Snapshot number of a message that carries only the head of the log. */
 const HEAD_ONLY = 1;
@@ -52,6 +55,9 @@ export class StateKeeper {
   readonly digests: StateDigests;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
+  private readonly applyFailures: ApplyFailureTracker;
+  /** True if the state is distrusted because of a bug in apply, which says nothing about the disk. */
+  private isDistrustedForBug = false;
   /** Ticks on which the distrusted state could have been mended. */
   private repairTicks = 0;
   /** The peer that was asked last for a snapshot and had none. */
@@ -81,6 +87,7 @@ export class StateKeeper {
     const send = (to: ReplicaId, message: PeerMessage): void => void replica.traffic.send(to, message);
     const patience = replica.ticks(SNAPSHOT_PATIENCE_MS);
     this.trust = new StateTrust(replica.ticks(RELOAD_TRIAL_MS));
+    this.applyFailures = new ApplyFailureTracker(state);
     this.digests = new StateDigests(options.digestSlots);
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
@@ -119,7 +126,15 @@ export class StateKeeper {
 
   /** Why the state serves nothing; empty when it is well. */
   get trouble(): string {
+    const { stuckOn } = this.applyFailures;
+    // Also while a stuck replica tries again, so that it does not seem ready for a moment.
+    if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see RECOVERY.md`;
     return this.trust.reason;
+  }
+
+  /** The failure that this replica is stuck on; null: it is not stuck. */
+  get applyFailure(): ApplyFailure | null {
+    return this.applyFailures.stuckOn?.failure ?? null;
   }
 
   /** How far a copy of another replica's state is; null: none is under way. */
@@ -307,9 +322,14 @@ export class StateKeeper {
     else this.tracer.event('error', 'state-read-failed', { error: error.message });
   }
 
-  /** The state could not be read or written. */
+  /** The state could not be read or written, or apply threw. */
   private onFailure(error: Error): void {
     if (!this.trust.isTrusted) return;
+    if (error instanceof ApplyError && this.applyFailures.onFailure(error)) {
+      const { details, ...failure } = error.failure;
+      const help = 'RECOVERY.md, "A command cannot be applied"';
+      this.tracer.event('error', 'apply-failed', { ...failure, ...details, help });
+    }
     this.trust.onFailure(`the state failed: ${error.message}`, this.anyPeer() !== null);
     this.onDistrusted(error);
   }
@@ -331,6 +351,7 @@ export class StateKeeper {
 
   private onDistrusted(cause: Error): void {
     this.repairTicks = 0;
+    this.isDistrustedForBug = cause instanceof ApplyError;
     this.applier.pause();
     this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
     this.replica.loop.onTrust(cause);
@@ -339,7 +360,8 @@ export class StateKeeper {
   /** Goes on from where the state is now. */
   private believe(how: 'reload' | 'snapshot'): void {
     const wasTrusted = this.trust.isTrusted;
-    if (!wasTrusted && how === 'snapshot') this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
+    if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
+      this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
     this.trust.onMended(how);
     this.applier.resume();
     if (!wasTrusted) this.replica.loop.onTrust(null);
@@ -349,7 +371,8 @@ export class StateKeeper {
     const { repair } = this.trust;
     if (repair === null || repair.type === 'reloading' || this.receiver.active || this.isLearnerDown) return;
     this.repairTicks += 1;
-    if (this.repairTicks % this.replica.ticks(REPAIR_EVERY_MS) !== 0) return;
+    const everyMs = this.applyFailure === null ? REPAIR_EVERY_MS : STUCK_REPAIR_EVERY_MS;
+    if (this.repairTicks % this.replica.ticks(everyMs) !== 0) return;
     if (repair.type === 'reload') return this.reload();
     const peer = repair.from || this.anyPeer();
     if (peer !== null) this.startSnapshot(peer);

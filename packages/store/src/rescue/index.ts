@@ -38,6 +38,7 @@ export type { Verdict } from './recover/judge.js';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
 export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';
+export type { SkippedCommand, SkipRequest } from './recover/skipped-commands.js';
 export {
   seedDirectories,
   type SeededCluster,

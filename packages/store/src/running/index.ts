@@ -1,4 +1,5 @@
 /** The door to what replicas run: all that `rescue` and other packages may use of it. */
+export { describeLoggedCommand } from './apply/apply-errors.js';
 export { type Decoded, decodeSlot, type PlainCommand } from './apply/batches.js';
 export { IdempotencyTable } from './apply/idempotency.js';
 export { JournalTable, numberIn } from './apply/journals.js';

@@ -21,6 +21,7 @@ import {
 } from '../../src/index.js';
 import { stretchesOf, wayTo } from '../../src/rescue/archive/timeline.js';
 import { surplusOf } from '../../src/rescue/archive/upkeep.js';
+import { StateModel } from '../../src/running/apply/model.js';
 import type { StateSnapshot } from '../../src/running/state/snapshot.js';
 import { apply, call, del, flush, put, scanAll, scratch, text } from '../helpers.js';
 
@@ -341,4 +342,25 @@ test('small parts in a row become one, and what is too old is forgotten', async 
   await check(69);
   await keepUpArchive(folder, 0);
   t.match(await folder.list(), { bases: { length: 1 } }, 'the present is never forgotten');
+});
+
+test('an entry that apply fails on is named, and every revision before its slot comes back', async (t) => {
+  const followed = await follow(t);
+  await followed.base(HOUR);
+  await followed.do(5, HOUR + 1, [put('a', '1'), put('b', '1')]);
+  await followed.do(5, HOUR + 2, [put('c', '1'), del('a')]);
+  followed.mark();
+  await followed.save(HOUR + 3);
+  const original: unknown = Reflect.get(StateModel.prototype, 'delete');
+  t.teardown(() => Reflect.set(StateModel.prototype, 'delete', original));
+  Reflect.set(StateModel.prototype, 'delete', () => {
+    throw new TypeError('planted');
+  });
+  const message = /command 3:1 \(delete\) threw TypeError.*--revision 2/;
+  await t.rejects(bringBack(followed.folder.path, {}), { kind: 'apply-failed', message });
+  for (const revision of [1, 2]) {
+    const back = await bringBack(followed.folder.path, { revision });
+    t.same(await contentOf(back.state), ['a=1', 'b=1'].slice(0, revision));
+    await back.close();
+  }
 });

@@ -4,10 +4,12 @@
  * replayed on to the next such place. That is done in memory and then dropped.
  */
 import type { Slot } from '@kvd/paxos';
+import { ApplyError } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
 import {
   applyOffline,
   BackgroundFlush,
+  type Decoded,
   decodeSlot,
   DEFAULT_STATE_OPTIONS,
   type KvState,
@@ -133,6 +135,7 @@ class Replay {
 
   async run(items: AsyncIterable<LogItem>): Promise<void> {
     const { state, moment } = this;
+    let hasFailed = false;
     for await (const item of items) {
       if (item.type === 'origin') this.version = item.version;
       else if (item.type === 'state') {
@@ -144,17 +147,37 @@ class Replay {
           this.beyondBytes += item.value.type === 'batch' ? item.value.bytes.length : 0;
           if (this.beyondBytes > BEYOND_BYTES_MAX) break;
         }
-        await this.apply(item);
+        hasFailed = !(await this.applyUnlessItFails(item));
+        if (hasFailed) break;
       }
     }
     const { revision } = moment;
     if (revision !== undefined && state.revision < revision)
       throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
     // Drops what was applied in memory and not written.
-    if (state.appliedThrough > state.durableThrough && this.isThere)
+    if (hasFailed || (state.appliedThrough > state.durableThrough && this.isThere))
       await asPromise<void>((done) => state.reload(done));
     if (this.last !== null) await applyOffline(state, this.last, revision);
     await this.flush.end();
+  }
+
+  /**
+   * Returns false if apply fails on an entry beyond the moment, which is replayed only to compare states.
+   * @throws ArchiveError apply-failed: the moment needs this entry
+   */
+  private async applyUnlessItFails(entry: Entry): Promise<boolean> {
+    const { revision } = this.state;
+    try {
+      await this.apply(entry);
+      return true;
+    } catch (error) {
+      if (!(error instanceof ApplyError)) throw error;
+      if (this.isThere) return false;
+      throw new ArchiveError(
+        'apply-failed',
+        `${error.message}. Revision ${revision} is the last one before that slot: restore it with --revision ${revision}, or use a release without this bug`,
+      );
+    }
   }
 
   private async apply(entry: Entry): Promise<void> {
@@ -201,9 +224,18 @@ class Replay {
 function mayMake({ value }: Entry, revisions: number): boolean {
   if (value.type !== 'batch' || revisions > NEAR_REVISIONS) return false;
   let most = 0;
-  for (const decoded of decodeSlot(value.bytes).commands) {
+  for (const decoded of decodableCommands(value.bytes)) {
     const isEnd = decoded.type === 'plain' && decoded.command.type === 'expire-leases';
     most += isEnd ? decoded.command.leases.length : 1;
   }
   return most >= revisions;
+}
+
+/** None if decoding throws. Applying the entry then reports that failure. */
+function decodableCommands(bytes: Uint8Array): readonly Decoded[] {
+  try {
+    return decodeSlot(bytes).commands;
+  } catch {
+    return [];
+  }
 }

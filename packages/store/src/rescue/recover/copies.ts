@@ -22,9 +22,9 @@ export async function openLog(copy: string): Promise<OrderedLogStore> {
   );
 }
 
-export async function openState(copy: string): Promise<KvState> {
+export async function openState(copy: string, options?: KvStateOptions): Promise<KvState> {
   const store = await new FileDisk(copy).openState(false);
-  return new KvState(store, await loadFrom(store, loadState));
+  return new KvState(store, await loadFrom(store, loadState), options);
 }
 
 /** Makes an empty state in `directory`. */

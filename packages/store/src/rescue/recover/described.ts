@@ -29,8 +29,13 @@ const NOTHING = new Uint8Array(0);
 
 export function describeValue(value: Value): DescribedValue {
   if (value.type !== 'batch') return { type: value.type, wallMs: null, commands: [] };
-  const { wallMs, commands } = decodeSlot(value.bytes);
-  return { type: 'batch', wallMs, commands: commands.map((command) => describe(command, NOTHING)) };
+  try {
+    const { wallMs, commands } = decodeSlot(value.bytes);
+    return { type: 'batch', wallMs, commands: commands.map((command) => describe(command, NOTHING)) };
+  } catch {
+    // Decoding may be what apply fails on. The plan then names the command among those to skip.
+    return { type: 'batch', wallMs: null, commands: [] };
+  }
 }
 
 function describe(decoded: Decoded, idempotencyKey: Uint8Array): DescribedCommand {

@@ -16,6 +16,7 @@ import { type DescribedValue, describeValue } from './described.js';
 import type { Survivor } from './inspect.js';
 import type { Judgement, SlotVerdict, Verdict } from './judge.js';
 import type { Replayed } from './replay.js';
+import type { SkippedCommand } from './skipped-commands.js';
 
 export interface PlannedDirectory {
   readonly directory: string;
@@ -97,6 +98,8 @@ export interface RecoveryPlan {
    * `salvaged` is a state to which no log can be applied.
    */
   readonly outOfReach: SlotRange | null;
+  /** The commands that the recovered state lacks, because apply fails on them or the operator named them. */
+  readonly skipped: readonly SkippedCommand[];
   /** The recovered state has every acknowledged write up to this revision. */
   readonly safeThroughRevision: number;
   /** The survivor that knows most to be chosen; null if none knows anything. */
@@ -127,6 +130,7 @@ export function describePlan(
   survivors: readonly Survivor[],
   judgement: Judgement,
   replayed: Replayed | null,
+  skipped: readonly SkippedCommand[],
 ): RecoveryPlan {
   const { knownThrough, provenThrough, unseen, configurations } = judgement;
   const history = new ConfigurationHistory(configurations);
@@ -142,6 +146,8 @@ export function describePlan(
       unseen === null &&
       outOfReach === null &&
       !slots.some(isMissing) &&
+      // A replica may have applied and acknowledged a skipped command without having flushed it.
+      skipped.length === 0 &&
       (replayed?.salvaged ?? null) === null,
     directories: survivors.map((survivor) => planDirectory(survivor, history, knownThrough)),
     voters: votersAt(survivors, history, knownThrough + 1),
@@ -151,7 +157,11 @@ export function describePlan(
     slots,
     unseen,
     outOfReach,
-    safeThroughRevision: safeRevision(replayed, unseen),
+    skipped,
+    safeThroughRevision: Math.min(
+      safeRevision(replayed, unseen),
+      skipped[0]?.afterRevision ?? Number.POSITIVE_INFINITY,
+    ),
     startFrom: startFrom(survivors),
     recovered: recoveredOf(replayed),
     salvaged: salvagedOf(replayed),

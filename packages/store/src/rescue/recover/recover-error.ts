@@ -3,9 +3,19 @@
 /**
  * `no-directory`: not the data directory of a replica. `locked`: a process has it open. `other-cluster`: the
  * directories belong to different clusters. `twice`: two belong to the same incarnation. `io`: the file
- * system refused. `unrecoverable`: no state can be built from what is left.
+ * system refused. `unrecoverable`: no state can be built from what is left. `apply-failed`: a command cannot be
+ * applied, and is not skipped. `bad-skip`, `bad-key`: there is no such command to skip, or key to delete.
  */
-export type RecoverErrorKind = 'no-directory' | 'locked' | 'other-cluster' | 'twice' | 'io' | 'unrecoverable';
+export type RecoverErrorKind =
+  | 'no-directory'
+  | 'locked'
+  | 'other-cluster'
+  | 'twice'
+  | 'io'
+  | 'unrecoverable'
+  | 'apply-failed'
+  | 'bad-skip'
+  | 'bad-key';
 
 export class RecoverError extends Error {
   readonly kind: RecoverErrorKind;

@@ -12,6 +12,7 @@ import { asPromise, closed } from '../../as-promise.js';
 import { type SeededCluster, type SeedMember, seedDirectories } from '../seed/seed-directories.js';
 import { SLOT_STEP } from '../seed/seed-state.js';
 import { salvageOne, withoutDamagedHistory } from './damaged-states.js';
+import { deleteKeys } from './delete-keys.js';
 import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
 import type { Patience } from '../../running/index.js';
 import { copyInChild } from './inspect-child.js';
@@ -19,10 +20,13 @@ import { type Judgement, judge } from './judge.js';
 import { describePlan, type RecoveryPlan } from './plan.js';
 import { RecoverError } from './recover-error.js';
 import { baseOf, type Replayed, reachOf, replay } from './replay.js';
+import { CommandSkipper, type SkipRequest } from './skipped-commands.js';
 
 export interface RecoveryOptions extends Patience {
   /** Folder for the private copies, which are as large as the directories. Default: the system's. */
   readonly scratch?: string;
+  /** The commands to leave out. Default: none. */
+  readonly skip?: readonly SkipRequest[];
 }
 
 export interface NewCluster {
@@ -30,37 +34,40 @@ export interface NewCluster {
   readonly directory: string;
   readonly members: readonly SeedMember[];
   readonly revisionStep: number;
+  /** Keys of the recovered state that the new cluster is not to have. Default: none. */
+  readonly deleteKeys?: readonly Uint8Array[];
 }
 
 export interface Recovery {
   readonly plan: RecoveryPlan;
-  /** Makes the new cluster. @throws RecoverError unrecoverable; BackupError, StoreError as seedDirectories */
+  /** Makes the new cluster. @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as seedDirectories */
   seed(cluster: NewCluster): Promise<SeededCluster>;
   /** Removes the private copies. */
   close(): Promise<void>;
 }
 
-/** @throws RecoverError a directory cannot be used, or they do not belong together */
+/** @throws RecoverError a directory cannot be used, they do not belong together, or `skip` does not fit them */
 export async function openRecovery(
   directories: readonly string[],
-  { scratch = tmpdir(), ...patience }: RecoveryOptions = {},
+  { scratch = tmpdir(), skip = [], ...patience }: RecoveryOptions = {},
 ): Promise<Recovery> {
   refuseTwice(directories);
   const place = mkdtempSync(join(scratch, 'kvd-recover-'));
+  let replayed: Replayed | null = null;
+  const close = async (): Promise<void> => {
+    if (replayed !== null) await closed(replayed.state);
+    rmSync(place, { recursive: true, force: true });
+  };
   try {
     const { survivors, judgement } = await judgeAll(await inspectAll(directories, place, patience), patience);
-    const replayed = (await replayIfPossible(survivors, judgement, place)) ?? (await salvageOne(survivors));
-    const plan = describePlan(survivors, judgement, replayed);
-    return {
-      plan,
-      seed: (cluster) => seed(plan, replayed, cluster),
-      async close() {
-        if (replayed !== null) await closed(replayed.state);
-        rmSync(place, { recursive: true, force: true });
-      },
-    };
+    const skipper = new CommandSkipper(skip);
+    replayed =
+      (await replayIfPossible(survivors, judgement, place, skipper)) ?? (await salvageOne(survivors));
+    skipper.checkAllReached(replayed?.baseSlot ?? 0, replayed?.state.appliedThrough ?? 0);
+    const plan = describePlan(survivors, judgement, replayed, skipper.skipped);
+    return { plan, seed: (cluster) => seed(plan, replayed, cluster), close };
   } catch (error) {
-    rmSync(place, { recursive: true, force: true });
+    await close();
     throw error;
   }
 }
@@ -147,9 +154,10 @@ async function replayIfPossible(
   survivors: readonly Survivor[],
   judgement: Judgement,
   place: string,
+  skipper: CommandSkipper,
 ): Promise<Replayed | null> {
   try {
-    return await replay(survivors, judgement, place);
+    return await replay(survivors, judgement, place, skipper);
   } catch (error) {
     if (error instanceof RecoverError && error.kind === 'unrecoverable') return null;
     throw error;
@@ -159,11 +167,18 @@ async function replayIfPossible(
 async function seed(
   plan: RecoveryPlan,
   replayed: Replayed | null,
-  { directory, members, revisionStep }: NewCluster,
+  { directory, members, revisionStep, deleteKeys: keys = [] }: NewCluster,
 ): Promise<SeededCluster> {
   if (replayed === null)
     throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be made');
+  const failing = plan.skipped.find(({ isRequested }) => !isRequested);
+  if (failing !== undefined)
+    throw new RecoverError(
+      'apply-failed',
+      `${failing.slot}:${failing.part} cannot be applied. kvctl recover plan shows why, and the --skip options that leave it out`,
+    );
   const { state } = replayed;
+  await deleteKeys(state, keys);
   const snapshot = await asPromise<Parameters<typeof seedDirectories>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),
   );

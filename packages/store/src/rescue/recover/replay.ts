@@ -4,12 +4,12 @@
  * replica.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol';
+import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { decodeBatch } from '@kvd/replica';
 import {
-  decodeSlot,
+  DEFAULT_STATE_OPTIONS,
   type OrderedLogStore,
   type KvState,
-  applyOffline,
   flushOffline,
 } from '../../running/index.js';
 import { damaged } from '../../errors.js';
@@ -19,6 +19,7 @@ import type { Survivor } from './inspect.js';
 import type { Judgement } from './judge.js';
 import { RecoverError } from './recover-error.js';
 import type { SalvagedState } from './salvage-state.js';
+import type { CommandSkipper } from './skipped-commands.js';
 
 /** Number of changed keys after which the state is flushed. */
 const FLUSH_KEYS = 1000;
@@ -70,12 +71,13 @@ export function baseOf(survivors: readonly Survivor[], judgement: Judgement): Su
 
 /**
  * The caller must close the state.
- * @throws RecoverError unrecoverable: there is no state, and no log that goes back to slot 1
+ * @throws RecoverError unrecoverable: there is no state, and no log that goes back to slot 1; as CommandSkipper.apply
  */
 export async function replay(
   survivors: readonly Survivor[],
   judgement: Judgement,
   scratch: string,
+  skipper: CommandSkipper,
 ): Promise<Replayed> {
   const base = baseOf(survivors, judgement);
   const baseSlot = base?.state?.appliedThrough ?? 0;
@@ -85,7 +87,9 @@ export async function replay(
       'unrecoverable',
       'no survivor has a sound state, or a log that goes back to its beginning',
     );
-  const state = base === null ? await createState(scratch) : await openState(base.stateCopy);
+  const options = { ...DEFAULT_STATE_OPTIONS, isSkipped: skipper.isSkipped };
+  const state =
+    base === null ? await createState(scratch, options) : await openState(base.stateCopy, options);
   const logs = new Logs();
   try {
     const revisions = new Map<Slot, number>();
@@ -97,7 +101,7 @@ export async function replay(
     while (state.appliedThrough < through) {
       const page = await nextEntries(logs, survivors, judgement, state.appliedThrough + 1);
       for (const entry of page) {
-        await applyOffline(state, entry);
+        if (!(await skipper.apply(state, entry))) break;
         if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
         note();
       }
@@ -158,8 +162,18 @@ async function lastWallMs(logs: Logs, survivors: readonly Survivor[], through: S
   let wallMs: number | null = null;
   while (from <= through) {
     const page = await logs.read(survivor, from, through);
-    for (const { value } of page) if (value.type === 'batch') wallMs = decodeSlot(value.bytes).wallMs;
+    for (const { value } of page) if (value.type === 'batch') wallMs = wallMsOf(value.bytes);
     from += page.length;
   }
   return wallMs;
+}
+
+/** Reads the time of a batch without decoding its commands, which may be what apply fails on. 0: it is no batch. */
+function wallMsOf(bytes: Uint8Array): number {
+  try {
+    return decodeBatch(bytes).wallMs;
+  } catch (error) {
+    if (error instanceof KvdError) return 0;
+    throw error;
+  }
 }

@@ -27,6 +27,12 @@ const FENCED = errorResult(
   'it was asked what became of this, when nothing had: now nothing will',
 );
 
+/** Stored in place of the result of a command that a recovery skipped (APPLY-FAILURES, "Skipping a command"). */
+const SKIPPED = errorResult(
+  'KVD_FENCED',
+  'this request stopped the cluster and was skipped by kvctl recover; it was not applied and must not be sent again',
+);
+
 export type Mutation = Extract<Command, { readonly origin: Origin }>;
 
 /** The circumstances in which a command runs. */
@@ -53,6 +59,8 @@ interface Model {
   nowMs(): ClusterMs;
   run(decoded: Decoded, call: Call): CommandResult;
   mutate(command: Mutation, call: Call, session: Session): CommandResult;
+  /** Does the command at this position stand in for one that a recovery skips? */
+  isSkipped(position: number): boolean;
 }
 
 export class ExactlyOnce {
@@ -179,18 +187,18 @@ export class ExactlyOnce {
   }
 
   /** What became of an operation. If it was not applied, a stored error makes sure that it never will be. */
-  outcome(id: number, sequence: number, { taker }: Call): CommandResult {
+  outcome(id: number, sequence: number, { taker, position }: Call): CommandResult {
     const session = this.sessions.get(id);
     if (session === undefined) return outcomeOf({ status: 'forgotten' });
     const stored = session.results.get(sequence);
     if (stored !== undefined) return became(stored);
     if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
     if (!this.sessions.hasRoom(session, taker)) return noRoom(id);
-    this.sessions.store(session, sequence, FENCED);
+    this.sessions.store(session, sequence, this.fenceAt(position));
     return outcomeOf({ status: 'never' });
   }
 
-  keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker }: Call): CommandResult {
+  keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker, position }: Call): CommandResult {
     const key = this.ownKey(idempotencyKey, taker.owner);
     // The result of a key from before the tokens may be for somebody else.
     const isFromBefore = asker !== '' && key === idempotencyKey;
@@ -198,8 +206,12 @@ export class ExactlyOnce {
     const kept = this.idempotency.resultOf(key);
     if (kept !== undefined) return became(kept);
     if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
-    this.idempotency.fence(key, FENCED, this.model.nowMs());
+    this.idempotency.fence(key, this.fenceAt(position), this.model.nowMs());
     return outcomeOf({ status: 'never' });
+  }
+
+  private fenceAt(position: number): CommandResult {
+    return this.model.isSkipped(position) ? SKIPPED : FENCED;
   }
 }
 

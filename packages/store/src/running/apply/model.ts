@@ -112,6 +112,8 @@ export class StateModel {
   /** The highest ballot of the batches applied. */
   leader: LeaderBallot;
   readonly runningHash: Hash64;
+  /** The index in its batch of the command that is being applied; null outside any command. */
+  commandIndex: number | null = null;
   /** The highest level that this program understands. */
   private readonly level: number;
   /** That of the slot that is applied. */
@@ -138,6 +140,8 @@ export class StateModel {
       nowMs: () => this.clusterMs,
       run: (decoded, call) => this.run(decoded, call),
       mutate: (command, call, session) => this.mutate(command, call, session),
+      isSkipped: (position) =>
+        options.isSkipped?.(Math.floor(position / COMMANDS_PER_SLOT), position % COMMANDS_PER_SLOT) ?? false,
     });
     this.space = new KeySpace(store, head, leases, rights.accounts, options);
     this.queues = queues;
@@ -253,6 +257,7 @@ export class StateModel {
     const inSlot = { deleted: 0 };
     if (level >= IDENTITY_LEVEL && wallMs > 0) this.rights.endByClusterTime(wallMs);
     const results = batch.commands.map((command, index) => {
+      this.commandIndex = index;
       if (this.revision >= lastRevision) return DONE;
       if (levelNeeded(batch, index) > level) return LEVEL_TOO_LOW;
       const token = batch.tokens[index] ?? NO_TOKEN;
@@ -274,6 +279,7 @@ export class StateModel {
         reason: '',
       });
     });
+    this.commandIndex = null;
     this.rights.accounts.settle();
     for (const meter of Object.values(this.space.meters)) meter.mark(this.clusterMs);
     this.appliedThrough = slot;

@@ -10,6 +10,7 @@ import { run, runInTurn, type Steps } from '../../steps.js';
 import { type TextRange, textRangeOf } from '../state/key-range.js';
 import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
 import type { Layer } from '../state/write-back.js';
+import { asApplyError } from './apply-errors.js';
 import {
   decode,
   type DecodedBatch,
@@ -48,8 +49,19 @@ export class Preparation {
   /** What was read for the slot that is applied next. */
   private prepared: Prepared | null = null;
 
-  /** Returns true if nothing has to be read. Else `done` is called when apply may begin. */
+  /**
+   * Returns true if nothing has to be read. Else `done` is called when apply may begin.
+   * @throws StoreError, ApplyError; `done` gets the same kinds
+   */
   prepare(model: StateModel, value: Value, done: Done<void>): boolean {
+    try {
+      return this.begin(model, value, done);
+    } catch (error) {
+      throw preparationError(error, model, value);
+    }
+  }
+
+  private begin(model: StateModel, value: Value, done: Done<void>): boolean {
     const batch = batchIn(value);
     const prepared: Prepared = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
@@ -73,9 +85,13 @@ export class Preparation {
       .filter(({ length }) => length > 0);
     if (missing.length === 0 && ending.length === 0) return true;
     function* load(): Steps {
-      const layers = model.space.writeBack.layers();
-      const disk = new Map([...foreseen, ...(yield* loadRanges(model, layers, missing, changes))]);
-      prepared.ranges = { disk, refused, leases: yield* loadLeased(model, layers, ending) };
+      try {
+        const layers = model.space.writeBack.layers();
+        const disk = new Map([...foreseen, ...(yield* loadRanges(model, layers, missing, changes))]);
+        prepared.ranges = { disk, refused, leases: yield* loadLeased(model, layers, ending) };
+      } catch (error) {
+        throw preparationError(error, model, value);
+      }
     }
     run(model.store, load(), done);
     return false;
@@ -111,6 +127,10 @@ export class Preparation {
     this.foresight.clear();
     this.prepared = null;
   }
+}
+
+function preparationError(thrown: unknown, model: StateModel, value: Value): Error {
+  return asApplyError(thrown, { slot: model.appliedThrough + 1, value, index: null }, model.rights);
 }
 
 function batchIn(value: Value): DecodedBatch {

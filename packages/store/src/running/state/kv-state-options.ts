@@ -23,6 +23,11 @@ export interface KvStateOptions {
   readonly countedKeys?: number;
   /** The highest level understood. Default: LEVEL. The simulator plays older programs with it. */
   readonly level?: number;
+  /**
+   * Only for `kvctl recover`, never for a replica: true where a request for an outcome stands in for a skipped command.
+   * The stored error then says that the command was skipped.
+   */
+  readonly isSkipped?: (slot: number, index: number) => boolean;
 }
 
 export const DEFAULT_STATE_OPTIONS: KvStateOptions = {

@@ -52,6 +52,7 @@ import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
 import { SerialQueue } from '../../database/serial-queue.js';
 import { asStoreError, StoreError } from '../../errors.js';
 import { failureOf, run, runInTurn, type Steps, wait } from '../../steps.js';
+import { asApplyError } from '../apply/apply-errors.js';
 import { readsRanges } from '../apply/batches.js';
 import { journalsPage } from '../apply/journals.js';
 import { StateModel } from '../apply/model.js';
@@ -217,8 +218,9 @@ export class KvState implements StateMachine {
     const { batch, ranges } = this.preparation.take(value);
     try {
       return this.model.apply(slot, value, batch, ranges, lastRevision);
-    } catch (error) {
-      // A record is damaged. The slot may be applied in part, so it must not be flushed.
+    } catch (thrown) {
+      // A record is damaged, or apply has a bug. The slot may be applied in part, so it must not be flushed.
+      const error = asApplyError(thrown, { slot, value, index: this.model.commandIndex }, this.model.rights);
       this.broken = asStoreError(error);
       throw error;
     }

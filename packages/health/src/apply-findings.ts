@@ -1,0 +1,93 @@
+/** Findings about replicas that are stuck because applying a slot fails every time (`applyFailure` in their status). */
+import {
+  alarm,
+  type Fields,
+  fieldsIn,
+  type Finding,
+  listed,
+  listIn,
+  numberIn,
+  type ReplicaHealth,
+  textIn,
+} from './health.js';
+
+export function isStuck({ status }: ReplicaHealth): boolean {
+  return 'applyFailure' in status;
+}
+
+/** One alarm for each slot that replicas are stuck on. */
+export function judgeApplyFailures(replicas: readonly ReplicaHealth[]): Finding[] {
+  const stuck = replicas.filter(isStuck);
+  const slotOf = ({ status }: ReplicaHealth): number => numberIn(fieldsIn(status, 'applyFailure'), 'slot');
+  return [...new Set(stuck.map(slotOf))].map((slot) => {
+    const affected = stuck.filter((replica) => slotOf(replica) === slot);
+    const ids = affected.map(({ id }) => id);
+    const replica = ids.length === 1 ? (ids[0] ?? 0) : 0;
+    const failure = fieldsIn(affected[0]?.status ?? {}, 'applyFailure');
+    const problem = `A bug in kvd, not a disk failure, stops ${listed(ids)} at slot ${slot}: ${failureText(failure)}.`;
+    const past = replicas.filter(
+      ({ status }) => textIn(status, 'role') !== 'witness' && numberIn(status, 'appliedThrough') >= slot,
+    );
+    if (past.length > 0)
+      return alarm(
+        replica,
+        `${problem} The slot was applied by ${listed(past.map(({ id }) => id))}, so a snapshot from there will repair this. Compare the versions of kvd and Node.js, and report the bug.`,
+      );
+    return alarm(
+      replica,
+      `${problem} Nothing is lost, but a restart will not help. Stop all replicas and follow "A command cannot be applied" in RECOVERY.md.`,
+      'kvctl recover plan DIRECTORY...',
+    );
+  });
+}
+
+function failureText(failure: Fields): string {
+  const details = fieldsIn(failure, 'details');
+  const command = loggedCommandText({ type: failure.type, ...fieldsIn(details, 'command') });
+  const what =
+    typeof failure.index === 'number'
+      ? `command ${numberIn(failure, 'slot')}:${failure.index} (${command})`
+      : 'the work for the batch as a whole';
+  const more = 'details' in failure ? '' : " (an admin's token shows more)";
+  return `${what} fails with ${applyErrorText(failure)}${more}`;
+}
+
+/** The class and, if the failure has its details, the message of the exception. */
+export function applyErrorText(failure: Fields): string {
+  const message = textIn(fieldsIn(failure, 'details'), 'message');
+  return withoutControls(textIn(failure, 'error') + (message === '' ? '' : `: ${message}`));
+}
+
+/** Describes the command of an apply failure: `put "a/b", token "shop", operation 131072.4`. */
+export function loggedCommandText(command: Fields): string {
+  const keys = [command, ...listIn(command, 'keys')].flatMap((fields) => keyText(fields, 'key'));
+  const range = [...keyText(command, 'from'), ...keyText(command, 'to')].join(' to ');
+  const subject = [textIn(command, 'type'), ...keys, range, command.more === true ? '…' : ''];
+  const parts = [
+    subject.filter((word) => word !== '').join(' '),
+    namesText('queues', command.queues),
+    namesText('leases', command.leases),
+    namesText('lease', command.lease),
+    namesText('token', command.token),
+    namesText('principal', command.principal),
+    'operation' in command ? `operation ${textIn(command, 'operation')}` : '',
+    ...keyText(command, 'idempotencyKey').map((key) => `Idempotency-Key ${key}`),
+  ];
+  return withoutControls(parts.filter((part) => part !== '').join(', '));
+}
+
+/** The key in this field, which is either text or base64. Empty if there is no such field. */
+function keyText(fields: Fields, name: string): string[] {
+  if (name in fields) return [JSON.stringify(textIn(fields, name))];
+  return `${name}Base64` in fields ? [`base64:${textIn(fields, `${name}Base64`)}`] : [];
+}
+
+function namesText(label: string, value: unknown): string {
+  const names = [value ?? []].flat().map((name) => JSON.stringify(name));
+  return names.length === 0 ? '' : `${label} ${names.join(' ')}`;
+}
+
+/** Clients choose keys and names, and must not be able to send escape sequences to an operator's terminal. */
+function withoutControls(text: string): string {
+  return text.replace(/\p{Cc}/gu, ' ');
+}

@@ -1,0 +1,60 @@
+/** Reads `kvctl recover --skip`, and formats what a recovery skips. Pure. */
+import { applyErrorText, loggedCommandText } from '@kvd/health';
+import type { JsonFields } from '@kvd/protocol';
+import type { SkippedCommand, SkipRequest } from '@kvd/store';
+import { usage } from '../errors.js';
+
+/** Longer lists are cut. -o json has all of them. */
+const SKIPPED_SHOWN = 20;
+
+/** @throws CliError usage */
+export function parseSkip(text: string): SkipRequest {
+  if (text === 'failing') return text;
+  const [, slot, part] = /^([1-9]\d{0,14}):(\d{1,5}|clock)$/.exec(text) ?? [];
+  if (part === undefined)
+    throw usage(
+      `--skip: '${text}' is not SLOT:INDEX, SLOT:clock or failing; kvctl recover plan shows what fails`,
+    );
+  return { slot: Number(slot), part: part === 'clock' ? part : Number(part) };
+}
+
+/** The options that skip all of these, with a leading space. Empty if there is nothing to skip. */
+export function skipOptions(skipped: readonly SkippedCommand[]): string {
+  const isLong = skipped.filter(({ failure }) => failure !== null).length > SKIPPED_SHOWN;
+  const named = skipped.filter(({ failure }) => !isLong || failure === null).map(nameOf);
+  return [...named, ...(isLong ? ['failing'] : [])].map((name) => ` --skip ${name}`).join('');
+}
+
+/** One line for each skipped command, and what the operator must do so that it does not come again. */
+export function skippedText(skipped: readonly SkippedCommand[]): string[] {
+  const lines = skipped.slice(0, SKIPPED_SHOWN).map((each) => {
+    const { command, failure, isRequested } = each;
+    const what = command === null ? 'the advance of the cluster clock' : loggedCommandText(command);
+    const why = failure === null ? '' : `: ${applyErrorText({ ...failure })}`;
+    return `${isRequested ? 'SKIPPED' : 'CANNOT BE APPLIED'}: ${nameOf(each)} (${what})${why}`;
+  });
+  if (skipped.length > SKIPPED_SHOWN)
+    lines.push(`… and ${skipped.length - SKIPPED_SHOWN} more; -o json lists all`);
+  if (skipped.some(({ command }) => command?.type === 'tend-queues' || command?.type === 'expire-leases'))
+    lines.push(
+      'The leader proposed such a command by itself, and the next leader will do so again unless --delete-key removes the key that causes it.',
+    );
+  return lines;
+}
+
+export function skippedJson({ slot, part, command, failure, isRequested }: SkippedCommand): JsonFields {
+  return {
+    skip: nameOf({ slot, part }),
+    slot,
+    index: part === 'clock' ? null : part,
+    requested: isRequested,
+    command,
+    error: failure?.error ?? null,
+    message: failure?.details?.message ?? null,
+    stack: failure?.details?.stack ?? null,
+  };
+}
+
+function nameOf({ slot, part }: Pick<SkippedCommand, 'slot' | 'part'>): string {
+  return `${slot}:${part}`;
+}
