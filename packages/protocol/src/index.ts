@@ -70,6 +70,7 @@ export {
   range,
   SOME_WRITE,
   write,
+  newKey,
 } from './rights/need.js';
 export * from './rights/quotas.js';
 export * from './rights/tokens.js';
@@ -93,10 +94,11 @@ export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export * from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { dataIn, jobJson, noteIn } from './json/job-json.js';
+export { countedAttempt, dataIn, isIsolated, jobJson } from './json/job-json.js';
 export * from './json/json.js';
 export * from './json/json-object.js';
 export { JsonError, type JsonMember, type JsonNode, JsonReader, parseJson } from './json/json-reader.js';
+export * from './json/json-scan.js';
 export * from './json/json-text.js';
 export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
 export * from './json/txn-json.js';

@@ -111,6 +111,14 @@ export const JOB_ATTEMPTS_MAX = 1_000_000;
 /** The attempts and the back-off of a job that names none. */
 export const JOB_ATTEMPTS = 3;
 export const JOB_BACKOFF_MS = 1_000;
+/** Steps that one job can store. */
+export const JOB_STEPS_MAX = 10_000;
+/** Steps that one command may delete together with their jobs. */
+export const DELETED_STEPS_MAX = 100_000;
+/** For the records that control a queue, such as a schedule or a worker. A larger one is malformed. */
+export const QUEUE_RECORD_BYTES_MAX = 16 * 1024;
+/** Levels of arrays and objects in the data, result, progress or step of a job. */
+export const JSON_DEPTH_MAX = 1_000;
 /** Queues, and times of schedules, in one command of the leader. */
 export const TENDED_MAX = 256;
 /** Characters of a cron expression, and distinct items in one of its fields. They bound the leader's time for parsing. */

@@ -6,7 +6,7 @@ import { writeJson } from './json/json-text.js';
 import type { EnqueueOptions } from './operations/enqueue.js';
 import type { JobState, JobTarget, MoveJobOptions } from './operations/move-job.js';
 import { op, type TxnOperation } from './operations/operations.js';
-import { type JobRecord, type QueueLimit, queuePrefix } from './queues.js';
+import { type JobRecord, type QueueLimit, queuePrefix, stepKey, stepsPrefix } from './queues.js';
 import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
 
 /** What the jobs of a schedule have. */
@@ -56,7 +56,10 @@ type Kind =
   | 'done'
   | 'tries'
   | 'notes'
+  | 'crashes'
   | 'worker'
+  | 'started'
+  | 'offline'
   | 'schedule'
   | 'scheduled'
   | 'said';
@@ -78,6 +81,16 @@ export class QueueKeys {
   /** The key of a job, a worker or a schedule. Without an id, the prefix of all of this kind. */
   of(kind: Kind, id = ''): string {
     return `${this.prefix}${kind}/${id}`;
+  }
+
+  /** The prefix of the keys of a job's steps. */
+  steps(id: string): string {
+    return this.prefix + stepsPrefix(id);
+  }
+
+  /** The key of a step. Steps are numbered from 1, in the order in which they are stored. */
+  step(id: string, number: number): string {
+    return this.prefix + stepKey(id, number);
   }
 
   /** Deletes a job in any state. */

@@ -16,6 +16,19 @@ export interface JobRecord {
   readonly addedMs?: number;
 }
 
+/** The value of the key `crashes/ID`: what is known about the attempts of a job that ended with the loss of its worker. */
+export interface CrashRecord {
+  /** How many such attempts there were. */
+  readonly count: number;
+  /** How many of them do not count against `attempts`, because other jobs were running on the same worker. */
+  readonly excused: number;
+  /** The number of the attempt that has to run alone on its worker. 0: none. */
+  readonly isolatedAttempt: number;
+}
+
+/** Why a schedule did not add its latest job. These words are stored, so they never change. */
+export type SkipReason = 'quota-exceeded' | 'data-too-large' | 'too-many-queues';
+
 /** So many jobs begin in `perMs` at most, of all workers together. */
 export interface QueueLimit {
   readonly jobs: number;
@@ -45,4 +58,14 @@ export function jobOrder(number: number, priority = 0): string {
 /** The end of the key of a job's place, behind the prefix of its queue. `dueMs` 0: it may begin at once. */
 export function jobPlace(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${journalDigits(dueMs)}-${order}`;
+}
+
+/** Behind the prefix of the queue. Slashes in the id are escaped, so that no job's prefix contains another job's steps. */
+export function stepsPrefix(id: string): string {
+  return `step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
+}
+
+/** The key of a step, behind the prefix of its queue. */
+export function stepKey(id: string, number: number): string {
+  return stepsPrefix(id) + String(number).padStart(5, '0');
 }

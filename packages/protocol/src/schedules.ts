@@ -5,7 +5,7 @@ import { parseCron, quoted } from './cron/expression.js';
 import { nextInstant } from './cron/next-run.js';
 import { findTimeZone, isAmbiguousTimeZone, type TimeZone, timeZoneAdvice } from './cron/time-zone.js';
 import { KvdError } from './errors.js';
-import { JsonText, writeJson } from './json/json-text.js';
+import { joinJsonMembers, jsonDepth, jsonMembers } from './json/json-scan.js';
 import { JOB_DELAY_MS_MAX } from './limits.js';
 
 /** A cron expression, read as Vixie cron reads it. `timeZone` is an IANA name such as Europe/Berlin. Default: UTC. */
@@ -129,11 +129,20 @@ export function scheduledJobId(schedule: string, atMs: number): string {
   return `${schedule}@${new Date(atMs).toJSON()}`;
 }
 
-/** The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. */
+/**
+ * The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. What is not valid JSON in them,
+ * because it was written by hand, is left out.
+ */
 export function scheduleJson(id: string, record: string, data = 'null'): string {
-  const { cron, timeZone, everyMs, nextMs = null } = new JsonText(record).parse() as Record<string, unknown>;
-  return writeJson({ id, cron, timeZone, everyMs, nextMs, data: new JsonText(data) }, id).replace(
-    /[\r\n]+/g,
-    ' ',
-  );
+  const members = jsonMembers(record);
+  const fields = {
+    id: JSON.stringify(id),
+    cron: members.get('cron'),
+    timeZone: members.get('timeZone'),
+    everyMs: members.get('everyMs'),
+    nextMs: members.get('nextMs') ?? 'null',
+    skipped: members.get('skipped'),
+    data: jsonDepth(data) === null ? undefined : data.trim(),
+  };
+  return joinJsonMembers(Object.entries(fields)).replace(/[\r\n]+/g, ' ');
 }

@@ -181,8 +181,9 @@ export interface StateMachine {
    * Null: that is not known, because nobody waited, or the state was replaced. `isWanted`: does any request wait?
    */
   takeJobNews(isWanted: boolean): Iterable<string> | null;
-  /** Queues for which there is something to do at this time, without a change of their keys. */
-  queuesToTend(moment: Moment): QueuesToTend;
+  presenceOf(queue: string, worker: string): Presence;
+  /** Queues that have work at this time without a change of their keys: a bounded amount, shared fairly among them. */
+  queuesToTend(moment: Moment, isWanted?: ScheduleFilter): QueuesToTend;
   /** What the retention of journals does not cover at this time. `prefixes`: only that of these journals. */
   surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus>;
 
@@ -213,9 +214,18 @@ export interface Moment {
 
 export interface QueuesToTend {
   readonly queues: readonly string[];
-  /** Schedules that are due, and new ones, whose `atMs` is 0. */
-  readonly schedules: readonly (Omit<ScheduleTime, 'nextMs'> & { readonly timetable: Timetable })[];
+  readonly schedules: readonly DueSchedule[];
 }
+
+/** A schedule that is due, or a new one, whose `atMs` is 0. */
+export interface DueSchedule extends Omit<ScheduleTime, 'nextMs'> {
+  readonly timetable: Timetable;
+}
+
+export type ScheduleFilter = (schedule: DueSchedule) => boolean;
+
+/** Of a job worker. `absent`: it takes no jobs in any case, or the cluster version is too low to mark it as offline. */
+export type Presence = 'online' | 'offline' | 'absent';
 
 /** How far the history was at a moment. */
 export interface HistoryMark {

@@ -162,7 +162,12 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
       options.history,
     );
     this.trimmer = new JournalTrimmer(state, tickMs, this.own.propose);
-    this.tender = new QueueTender(state, ports.nextTime ?? (() => ({ kind: 'never' })), this.own.propose);
+    this.tender = new QueueTender(
+      state,
+      ports.nextTime ?? (() => ({ kind: 'never' })),
+      this.own.propose,
+      this.tracer,
+    );
     this.membership = new Membership(this);
     const { standing } = this.membership;
     this.slowLeader = new SlowLeader(this, standing);
@@ -261,6 +266,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
 
   forgetSink(sink: ReplySink, requestId?: number): void {
     this.requests.forgetSink(sink, requestId);
+    if (!this.stopped && this.requests.hasWork) this.loop.drainAtEndOfTurn();
   }
 
   refusalOf(needs: readonly Need[], token: TokenId): Refusal | null {

@@ -2,7 +2,15 @@
  * Queues in the state, beside the plain reference: random clients of all releases, leases that end, and hands that write
  * keys. Now and then the state is read from disk again. The keys must be the same after each slot.
  */
-import { type Command, encodeCommand, JOBS_LEVEL, NO_ORIGIN, op, type TxnOperation } from '@kvd/protocol';
+import {
+  type Command,
+  encodeCommand,
+  JOBS_LEVEL,
+  NO_ORIGIN,
+  op,
+  STRICT_QUEUES_LEVEL,
+  type TxnOperation,
+} from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { encodeBatch } from '@kvd/replica';
 import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/store';
@@ -15,7 +23,10 @@ const ALPHA = 1;
 const START_MS = 1_700_000_000_000;
 const QUEUE = 'kvd/queue/q/';
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f'];
-const seeds = process.env['SEED'] === undefined ? [...Array(40).keys()] : [Number(process.env['SEED'])];
+const seeds =
+  process.env['SEED'] === undefined
+    ? [...Array(Number(process.env['SEEDS'] ?? 60)).keys()]
+    : [Number(process.env['SEED'])];
 
 class Pair {
   readonly reference = new Reference();
@@ -26,8 +37,10 @@ class Pair {
   });
   private slot = 0;
   clusterMs = 0;
+  level = 0;
 
-  async found(): Promise<void> {
+  /** Founds the cluster, or raises its version. */
+  async found(level = JOBS_LEVEL): Promise<void> {
     const member = {
       replicaId: 1,
       role: 'voter',
@@ -37,14 +50,15 @@ class Pair {
     const configuration = {
       clusterId: 'cd'.repeat(16),
       alpha: ALPHA,
-      replaces: 0,
+      replaces: this.state.configurations.at(-1)?.slot ?? 0,
       members: [member],
       acceptQuorum: 0,
-      level: JOBS_LEVEL,
+      level,
     };
-    this.slot = 1;
-    this.state.apply(1, { type: 'configuration', configuration });
-    this.reference.configure(1, configuration);
+    this.level = level;
+    this.slot += 1;
+    this.state.apply(this.slot, { type: 'configuration', configuration });
+    this.reference.configure(this.slot, configuration);
   }
 
   async apply(commands: readonly Command[]) {
@@ -121,7 +135,25 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
   const held = lease === 0 ? {} : { lease };
   const ready = reference.versions.keysIn({ from: `${QUEUE}ready/`, to: `${QUEUE}ready0` });
   const wait = random.pick([0, 0, 300]);
-  switch (random.integer(0, 13)) {
+  const worker = random.pick(['v', 'w', 'x']);
+  switch (random.integer(-4, 13)) {
+    case -4:
+      return txn(op.put(`${QUEUE}started/${worker}`, String(claim)));
+    case -3:
+      return random.pick([
+        txn(op.put(`${QUEUE}offline/${worker}`, '')),
+        txn(op.delete(`${QUEUE}offline/${worker}`)),
+        txn(op.put(`${QUEUE}step/${id}/0000${random.integer(1, 3)}`, '{"name":"s","result":1}')),
+      ]);
+    case -2: {
+      // The reference does not model what 0.4.0 makes of this.
+      if (pair.level < STRICT_QUEUES_LEVEL) return txn(op.get('x'));
+      const end = op.moveJob('q', id, 'done', { claim, value: random.pick([undefined, id]) });
+      const again = op.enqueue('q', 'again', { id, attempts: random.integer(1, 3) });
+      return txn(random.pick([end, op.delete(`${QUEUE}job/${id}`)]), again);
+    }
+    case -1:
+      return txn(op.put(`${QUEUE}worker/${worker}`, ''));
     case 0:
     case 1:
     case 2: {
@@ -144,10 +176,10 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
     case 5:
       return txn(op.moveJob('q', id, 'delayed', { claim, delayMs: wait, value: 'why' }));
     case 6:
-      return txn(op.moveJob('q', id, random.pick(['waiting', 'failed']), { claim }));
+      return txn(op.moveJob('q', id, random.pick(['waiting', 'failed']), { claim, delayMs: wait }));
     case 7:
     case 8: {
-      const key = `${QUEUE}worker/${random.pick(['v', 'w', 'x'])}`;
+      const key = `${QUEUE}worker/${worker}`;
       return txn(op.put(key, random.pick(['', '{"room":1}', '{"room":3}']), held));
     }
     case 9:
@@ -197,7 +229,9 @@ t.test('the state and the reference have the same jobs', async (t) => {
     const pair = new Pair();
     await pair.found();
     const leases: number[] = [];
+    const upgradeStep = random.pick([0, 0, 60, 120]);
     for (let step = 0; step < 120; step += 1) {
+      if (step === upgradeStep) await pair.found(STRICT_QUEUES_LEVEL);
       pair.clusterMs += random.pick([0, 0, 50, 200]);
       const isGrant = step < 3 || random.chance(0.05);
       const command: Command = isGrant

@@ -1,5 +1,5 @@
 /** Jobs and schedules as anybody sees them. */
-import { dataIn, jobJson, type JobState, KvdError, type StoredJob } from '@kvd/protocol';
+import { dataIn, jobJson, type JobState, KvdError, type SkipReason, type StoredJob } from '@kvd/protocol';
 import type { Jsonified } from './jsonified.js';
 
 export interface JobView<Data = unknown> {
@@ -34,6 +34,8 @@ export interface Schedule<Data = unknown> {
   readonly data: Jsonified<Data>;
   /** When it adds the next job, in ms since 1970; null: never. */
   readonly nextMs: number | null;
+  /** Why its latest run added no job, such as `quota-exceeded`. Missing: it did add one. */
+  readonly skipped?: SkipReason;
   /** All of this as JSON, in which no number is rounded. */
   readonly json: () => string;
 }

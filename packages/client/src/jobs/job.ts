@@ -1,6 +1,7 @@
 /** A job while a worker has it. */
 import {
   afterFailure,
+  countedAttempt,
   dataIn,
   errorReport,
   JOB_DATA_BYTES_MAX,
@@ -206,7 +207,7 @@ export class Job<Data = unknown> {
   async fail(error: unknown): Promise<boolean> {
     if (await this.hasLeft()) return false;
     const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
-    const leaving = afterFailure(record, this.attempt, errorReport(this.fatal ?? error));
+    const leaving = afterFailure(record, countedAttempt(this.given), errorReport(this.fatal ?? error));
     await persist(() => this.leave(leaving), this.employer.shift.signal);
     return leaving.to === 'failed';
   }

@@ -4,13 +4,23 @@
  * Rule: the cluster gives a worker's jobs to others only when its key is gone, and whatever ends a job names its claim.
  * Why: a worker that was paused, and does not know that its jobs were taken over, can finish none of them.
  */
-import { type JobRecord, KvdError, LAST_WORKER_GONE, type QueueKeys, WORKER_GONE } from '@kvd/protocol';
+import {
+  countedAttempt,
+  isIsolated,
+  type JobRecord,
+  KvdError,
+  LAST_WORKER_GONE,
+  type QueueKeys,
+  STRICT_QUEUES_LEVEL,
+  WORKER_GONE,
+} from '@kvd/protocol';
 import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
 import type { Belongings } from '../belongings.js';
 import { bad, checkOptionNames } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
 import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersion } from './cluster-version.js';
+import { runIsolated } from './isolation.js';
 import type { Notes } from './job-store.js';
 import { recordIn } from './job-view.js';
 import { type Employer, Job } from './job.js';
@@ -150,7 +160,9 @@ export class Worker<Data = unknown> {
         if (closed.aborted) return;
         const { kv, keys, version } = this.place;
         const { concurrency, ttlMs } = this.options;
-        const shift = await Shift.begin(kv, keys, ttlMs, isOld ? null : concurrency, abandoned);
+        const room = isOld ? null : concurrency;
+        const reportsStarts = !isOld && version.known >= STRICT_QUEUES_LEVEL;
+        const shift = await Shift.begin(kv, keys, { ttlMs, room, reportsStarts }, abandoned);
         const employer: Employer = {
           ...this.place,
           shift,
@@ -290,16 +302,17 @@ export class Worker<Data = unknown> {
     this.jobs.set(job, given.claim);
     task.job = job;
     try {
-      await (problem === undefined ? this.attempt(job) : this.fail(job, problem));
+      await (problem === undefined ? this.attempt(job, employer, given) : this.fail(job, problem));
     } finally {
       this.jobs.delete(job);
     }
   }
 
-  private async attempt(job: Job<Data>): Promise<void> {
+  private async attempt(job: Job<Data>, employer: Employer, given: GivenJob): Promise<void> {
     let returned: unknown;
     try {
-      returned = await this.runInTurn(job);
+      const run = (): Promise<unknown> => this.runInTurn(job, employer, given.claim);
+      returned = await (isIsolated(given) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
     } catch (error) {
       return error === this.givenUp ? job.release() : this.fail(job, error);
     }
@@ -311,11 +324,16 @@ export class Worker<Data = unknown> {
   }
 
   /** Runs the handler once fewer than `concurrency` do. */
-  private async runInTurn(job: Job<Data>): Promise<unknown> {
+  private async runInTurn(job: Job<Data>, employer: Employer, claim: number): Promise<unknown> {
     if (this.handlers < this.options.concurrency) this.handlers += 1;
     else await new Promise<void>((resolve) => this.turns.push(resolve));
     try {
       if (this.closing.signal.aborted || job.isOver) throw this.givenUp;
+      if (!employer.isOld && employer.clusterVersion >= STRICT_QUEUES_LEVEL) {
+        const { shift } = employer;
+        await shift.starts.report(claim).catch((error: unknown) => shift.end(error));
+        if (job.signal.aborted) throw this.givenUp;
+      }
       return await job.run(this.handler);
     } finally {
       const next = this.turns.shift();
@@ -339,7 +357,7 @@ export class Worker<Data = unknown> {
 
 /** `problem`: why the job has failed without another attempt. `cause`: why this worker has lost it before, if it has. */
 function readJob(
-  { id, attempt, ...given }: GivenJob,
+  given: GivenJob,
   cause: KvdError | undefined,
 ): {
   readonly record: JobRecord;
@@ -347,7 +365,7 @@ function readJob(
   readonly problem?: unknown;
 } {
   try {
-    const key = `job '${id}'`;
+    const key = `job '${given.id}'`;
     const record = recordIn<JobRecord>({ key, value: given.record });
     const notes = given.notes.length === 0 ? {} : recordIn<Notes>({ key, value: given.notes });
     if (!Number.isSafeInteger(record.attempts) || !Number.isSafeInteger(record.backoffMs))
@@ -355,7 +373,9 @@ function readJob(
     return {
       record,
       notes,
-      ...(attempt > record.attempts && { problem: new Error(LAST_WORKER_GONE, cause && { cause }) }),
+      ...(countedAttempt(given) > record.attempts && {
+        problem: new Error(LAST_WORKER_GONE, cause && { cause }),
+      }),
     };
   } catch (problem) {
     return { record: { data: null, attempts: 0, backoffMs: 0 }, notes: {}, problem };

@@ -7,22 +7,24 @@
  */
 import {
   afterFailure,
-  type Compare,
+  countedAttempt,
   jobJson,
   type JobRecord,
+  joinJsonMembers,
   JsonText,
   KvdError,
-  noteIn,
   LAST_WORKER_GONE,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
   type Leaving,
   op,
+  parseRecordJson,
   type StoredJob,
   TIMEOUT_MS_MAX,
   WORKER_GONE,
   writeJson,
 } from '@kvd/protocol';
+import { stepsOf, storeProgress, storeStep } from './job-notes.js';
 import { repeatable } from './mutations.js';
 import { type QueueCall, textAnswer } from './queue-call.js';
 import { type Answer, jsonAnswer } from './respond.js';
@@ -44,8 +46,11 @@ export async function take(queue: QueueCall): Promise<Answer> {
       await leave(queue, job, { to: 'waiting' });
       break;
     }
-    if (job.attempt <= recordOf(job).attempts)
-      return textAnswer(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps: noteIn(job, 'steps') }));
+    if (countedAttempt(job) <= recordOf(job).attempts) {
+      const stored = await stepsOf(queue, job);
+      const steps = stored.size === 0 ? undefined : new JsonText(joinJsonMembers(stored));
+      return textAnswer(jobJson(job, { claim: `${job.claim}.${lease}`, ttlMs, steps }));
+    }
     await leave(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
   }
   await queue.change({ type: 'lease-revoke', lease });
@@ -76,17 +81,16 @@ async function nextJob(
     after = Math.max(after, page.revision);
   }
   await Promise.all([make(0), renew()]);
-  return (await queue.ask(worker)).jobs[0];
+  const [job] = (await queue.ask(worker)).jobs;
+  if (job === undefined || job.record.length > 0) return job;
+  // The job is too large for a worker's page.
+  return (await queue.ask({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
 }
 
 /** A record that somebody has spoilt by hand has no attempts. */
 function recordOf({ record }: StoredJob): JobRecord {
-  const none = { data: null, attempts: 0, backoffMs: 0 };
-  try {
-    return { ...none, ...(JSON.parse(Buffer.from(record).toString()) as object) };
-  } catch {
-    return none;
-  }
+  const fields = parseRecordJson(Buffer.from(record).toString());
+  return { data: null, attempts: 0, backoffMs: 0, ...(typeof fields === 'object' && fields) };
 }
 
 /** Ends the worker's hold on the job. False: it has lost the job before. */
@@ -114,7 +118,7 @@ async function heldJob(queue: QueueCall, query = queue.query('claim')): Promise<
   await leave(
     queue,
     job,
-    afterFailure(record, job.attempt, `the attempt took longer than ${attemptTimeoutMs} ms`),
+    afterFailure(record, countedAttempt(job), `the attempt took longer than ${attemptTimeoutMs} ms`),
   );
   throw lost(queue);
 }
@@ -141,7 +145,7 @@ export async function fail(queue: QueueCall): Promise<Answer> {
   const body = (await queue.body()) ?? 'it failed';
   const held = await heldJob(queue);
   const error = typeof body === 'string' ? body : body.text;
-  return end(queue, held, afterFailure(recordOf(held.job), held.job.attempt, error));
+  return end(queue, held, afterFailure(recordOf(held.job), countedAttempt(held.job), error));
 }
 
 export async function keepAlive(queue: QueueCall): Promise<Answer> {
@@ -153,9 +157,8 @@ export async function keepAlive(queue: QueueCall): Promise<Answer> {
 
 /** POST …/ID/progress?claim=C: what `get` shows of a job that runs. */
 export async function progress(queue: QueueCall): Promise<Answer> {
-  const value = (await queue.body()) ?? null;
-  const { job } = await heldJob(queue);
-  return note(queue, job, { progress: value, steps: noteIn(job, 'steps') });
+  const json = writeJson((await queue.body()) ?? null, 'progress');
+  return storeProgress(queue, (await heldJob(queue)).job, json);
 }
 
 /** POST …/ID/step?claim=C&name=N with its result. The first result of a step stays; later attempts get it with the job. */
@@ -163,25 +166,6 @@ export async function step(queue: QueueCall): Promise<Answer> {
   const query = queue.query('claim', 'name');
   const name = query.bytes('name')?.toString();
   if (name === undefined) throw new KvdError('KVD_BAD_REQUEST', 'a step has a name: &name=charge');
-  const added = writeJson({ [name]: (await queue.body()) ?? null }, 'step');
-  const { job } = await heldJob(queue, query);
-  const before = noteIn(job, 'steps');
-  if (Object.hasOwn(before?.parse() ?? {}, name)) return jsonAnswer(200, { id: job.id });
-  // Joined as text, so that no number is rounded.
-  const steps = new JsonText(before ? `${before.text.slice(0, -1)},${added.slice(1)}` : added);
-  return note(queue, job, { progress: noteIn(job, 'progress'), steps });
-}
-
-/** Replaces the notes of a job. Those that another request has changed since they were read are not overwritten. */
-async function note(queue: QueueCall, { id, claim, notes }: StoredJob, changed: object): Promise<Answer> {
-  const put = op.put(queue.keys.of('notes', id), writeJson(changed, 'notes'));
-  const { key } = put;
-  const change = queue.keys.whileHeld(id, claim, put);
-  const asRead: Compare =
-    notes.length === 0
-      ? { key, target: 'exists', exists: false }
-      : { key, target: 'value', comparison: '=', value: notes };
-  if (await queue.commit({ ...change, compares: [...change.compares, asRead] }))
-    return jsonAnswer(200, { id });
-  throw new KvdError('KVD_UNAVAILABLE', `job '${id}' has changed meanwhile; send it again`, 'not-done');
+  const result = writeJson((await queue.body()) ?? null, 'result');
+  return storeStep(queue, (await heldJob(queue, query)).job, name, result);
 }

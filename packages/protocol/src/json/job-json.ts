@@ -1,48 +1,65 @@
-/** The JSON form of a job, in the client, kvctl and HTTP. What people have sent stands in it as it was sent. */
-import type { JobRecord } from '../queues.js';
+/**
+ * The JSON form of a job, in the client, kvctl and HTTP. User data appears exactly as it was sent, however deeply it is
+ * nested. A field that is not valid JSON, because its key was written by hand, is left out.
+ */
+import type { CrashRecord } from '../queues.js';
 import type { StoredJob } from '../requests/responses.js';
-import { JsonText, parseJsonKeeping, writeJson } from './json-text.js';
+import { joinJsonMembers, jsonDepth, jsonMembers, parseRecordJson } from './json-scan.js';
+import { JsonText, writeJson } from './json-text.js';
 
-const kept = (bytes: Uint8Array): JsonText | undefined =>
-  bytes.length === 0 ? undefined : new JsonText(Buffer.from(bytes).toString());
+const membersOf = (record: Uint8Array): ReadonlyMap<string, string> =>
+  jsonMembers(Buffer.from(record).toString());
 
-/** The fields of a record, with that called `name` as it was sent. None if somebody has spoilt it by hand. */
-function fieldsIn<T>(name: keyof T & string, record: Uint8Array): Partial<T> {
-  try {
-    return parseJsonKeeping(name, Buffer.from(record).toString() || '{}') ?? {};
-  } catch {
-    return {};
-  }
+function validJson(bytes: Uint8Array): string | undefined {
+  const text = Buffer.from(bytes).toString();
+  return jsonDepth(text) === null ? undefined : text.trim();
 }
 
 /** The data of a job as it was sent. */
 export function dataIn(record: Uint8Array): JsonText {
-  return fieldsIn<{ data: JsonText }>('data', record).data ?? new JsonText('null');
+  return new JsonText(membersOf(record).get('data') ?? 'null');
 }
 
-/** What the worker has noted, as it was sent. */
-export function noteIn({ notes }: StoredJob, name: 'progress' | 'steps'): JsonText | undefined {
-  return fieldsIn<Record<string, JsonText>>(name, notes)[name];
+type Attempt = Pick<StoredJob, 'attempt' | 'notes'>;
+
+function crashesOf({ notes }: Attempt): Partial<CrashRecord> {
+  const json = notes.length === 0 ? undefined : membersOf(notes).get('crashes');
+  return (parseRecordJson(json ?? '') ?? {}) as Partial<CrashRecord>;
+}
+
+/** The number of the attempt, without the earlier ones that ended in a crash which another job may have caused. */
+export function countedAttempt(job: Attempt): number {
+  return job.attempt === 1 ? 1 : Math.max(1, job.attempt - (Number(crashesOf(job).excused) || 0));
+}
+
+/** Does this attempt have to run alone, because the job may be the one that crashes its workers? */
+export function isIsolated(job: Attempt): boolean {
+  return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
 }
 
 /** In one line. @param more further fields */
 export function jobJson(job: StoredJob, more: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
-  const { data, attempts, addedMs } = fieldsIn<JobRecord>('data', job.record);
+  const record = membersOf(job.record);
+  // A job whose last worker is gone is dispatched once more, only to be marked as failed.
+  const attempts = state === 'failed' ? Number(record.get('attempts')) : 0;
   const fields = {
-    id,
-    state,
-    data,
-    // A job whose last worker is gone is given once more, only to be noted as failed.
-    attempt: Math.min(attempt, Number(attempts) || attempt),
-    attempts,
-    progress: noteIn(job, 'progress'),
-    result: kept(job.result),
-    error: state === 'done' ? undefined : kept(job.error),
-    addedMs,
-    startMs: startMs || undefined,
-    endMs: endMs || undefined,
+    id: JSON.stringify(id),
+    state: JSON.stringify(state),
+    data: record.get('data'),
+    attempt: String(attempts > 0 ? Math.min(attempt, attempts) : attempt),
+    attempts: record.get('attempts'),
+    progress: membersOf(job.notes).get('progress'),
+    result: validJson(job.result),
+    error: state === 'done' ? undefined : validJson(job.error),
+    addedMs: record.get('addedMs'),
+    startMs: startMs === 0 ? undefined : String(startMs),
+    endMs: endMs === 0 ? undefined : String(endMs),
   };
-  // In JSON, line ends are only between values.
-  return writeJson({ ...fields, ...more }, 'job').replace(/[\r\n]+/g, ' ');
+  const others = Object.entries(more).map(([name, value]): [string, string | undefined] => {
+    if (value === undefined) return [name, undefined];
+    return [name, value instanceof JsonText ? value.text : writeJson(value, name)];
+  });
+  // In JSON, line ends occur only between values.
+  return joinJsonMembers([...Object.entries(fields), ...others]).replace(/[\r\n]+/g, ' ');
 }

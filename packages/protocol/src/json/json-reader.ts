@@ -2,6 +2,7 @@
  * Reads JSON that people write. Unlike JSON.parse it says where and why a text is not valid, and on which
  * line each value is. Pure.
  */
+import { JSON_DEPTH_MAX } from '../limits.js';
 
 /** A text that is not valid JSON. `message` begins with the place. */
 export class JsonError extends Error {
@@ -45,7 +46,6 @@ export function parseJson(text: string): unknown {
   }
 }
 
-const DEPTH_MAX = 1_000;
 const BLANK = /[ \t\r\n]*/y;
 const PLAIN = /(?:-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.+-])/y;
 /** Text up to its end, an escape, or a character that is not allowed. */
@@ -97,7 +97,7 @@ export class JsonReader {
       return { type: 'string', text, start, end: this.at };
     }
     if (c === '{' || c === '[') {
-      if (++this.depth > DEPTH_MAX) throw this.errorAt(start, `more than ${DEPTH_MAX} levels`);
+      if (++this.depth > JSON_DEPTH_MAX) throw this.errorAt(start, `more than ${JSON_DEPTH_MAX} levels`);
       const node = c === '{' ? this.object(start) : this.array(start);
       this.depth--;
       return node;

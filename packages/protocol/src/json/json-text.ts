@@ -4,7 +4,9 @@
  */
 import { isDate } from 'node:util/types';
 import { KvdError } from '../errors.js';
+import { JSON_DEPTH_MAX } from '../limits.js';
 import { JsonError, type JsonNode, JsonReader, parseJson } from './json-reader.js';
+import { jsonDepth } from './json-scan.js';
 
 /** A value as JSON that somebody has written: `new JsonText('{"user":1234567890123456789}')`. */
 export class JsonText {
@@ -28,8 +30,6 @@ export class JsonText {
   }
 }
 
-const LEVELS_MAX = 1_000;
-
 /**
  * Writes a value as JSON.stringify() does, and a JsonText as it is. `path` names the value in errors.
  * @throws KvdError KVD_BAD_REQUEST: something in it would arrive as something else
@@ -39,7 +39,11 @@ export function writeJson(value: unknown, path: string): string {
 }
 
 function write(given: unknown, path: string, name: string, around: readonly unknown[]): string {
-  if (given instanceof JsonText) return given.text;
+  if (given instanceof JsonText) {
+    const levelsLeft = JSON_DEPTH_MAX - around.length;
+    if (given.text.length > 2 * levelsLeft && (jsonDepth(given.text) ?? 0) > levelsLeft) throw tooDeep(path);
+    return given.text;
+  }
   const { toJSON } = (given ?? {}) as { readonly toJSON?: unknown };
   const value: unknown = typeof toJSON === 'function' ? toJSON.call(given, name) : given;
   const refuse = (what: string): never => {
@@ -56,7 +60,7 @@ function write(given: unknown, path: string, name: string, around: readonly unkn
   if ((JSON as { isRawJSON?: (value: unknown) => boolean }).isRawJSON?.(value))
     return (value as { readonly rawJSON: string }).rawJSON;
   if (around.includes(value)) refuse('it contains itself');
-  if (around.length >= LEVELS_MAX) refuse(`it has more than ${LEVELS_MAX} levels`);
+  if (around.length >= JSON_DEPTH_MAX) throw tooDeep(path);
   const inside = [...around, value];
   if (Array.isArray(value))
     return `[${Array.from(value, (each, i) => write(each, `${path}[${i}]`, `${i}`, inside)).join()}]`;
@@ -69,6 +73,12 @@ function write(given: unknown, path: string, name: string, around: readonly unkn
       `${JSON.stringify(key)}:${write(each, path === '' ? key : `${path}.${key}`, key, inside)}`,
   );
   return `{${texts.join()}}`;
+}
+
+function tooDeep(path: string): KvdError {
+  // The whole path would have an index for each level.
+  const [name] = path.split(/[.[]/, 1);
+  return new KvdError('KVD_BAD_REQUEST', `${name} has more than ${JSON_DEPTH_MAX} levels of nesting`);
 }
 
 /**

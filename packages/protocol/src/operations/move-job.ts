@@ -37,7 +37,7 @@ export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
 export interface MoveJobOptions {
   /** Moves the job only if it runs, and has this claim: the `modRevision` of its key `running`. Default: in any case. */
   readonly claim?: number;
-  /** With `delayed`: the pause in ms. */
+  /** With `delayed`, and with `waiting` from cluster version 7 on: the pause in ms. */
   readonly delayMs?: number;
   /** With `done`: how long the job and its id stay, in ms. */
   readonly keepMs?: number;

@@ -1,36 +1,101 @@
 /**
- * Proposes what time brings to queues: delayed jobs that are due, schedules, and work that was left over by a revision. The
- * state finds it, and checks it again when it applies the command (JOBS.md).
+ * Fires the timers of queues at the leader: it proposes `tend-queues` for delayed jobs and schedules that are due, and for
+ * work that an earlier revision left over. The state finds the work, and checks it again when it applies the command
+ * (JOBS.md).
+ *
+ * Rule: each queue gets a command of its own.
+ * Why: each command has its own budget of moves, and one that fails affects no other queue.
  */
-import { encodeCommand, JOBS_LEVEL, type NextTime } from '@kvd/protocol';
-import type { Moment, StateMachine } from '../ports.js';
+import {
+  encodeCommand,
+  errorIn,
+  JOBS_LEVEL,
+  type NextTime,
+  type Response,
+  type ScheduleTime,
+} from '@kvd/protocol';
+import type { Tracer } from '../ground.js';
+import type { DueSchedule, Moment, StateMachine } from '../ports.js';
+
+/** After the state has refused a command, the schedules of its queue are not proposed for this long. */
+const REFUSED_BACKOFF_MS = 10_000;
+/** Users choose the names of time zones, so the set of unknown ones needs a bound. */
+const UNKNOWN_ZONES_MAX = 1_024;
+const ZONE_LENGTH_MAX = 128;
+
+interface QueueWork {
+  readonly queues: string[];
+  readonly times: ScheduleTime[];
+}
 
 export class QueueTender {
-  private isBusy = false;
+  private commandsInFlight = 0;
+  /** Until when the schedules of a queue are held back, in cluster time. */
+  private readonly heldBackUntilMs = new Map<string, number>();
+  private readonly unknownZones = new Set<string>();
 
   constructor(
     private readonly state: Pick<StateMachine, 'queuesToTend'>,
-    /** Knows lines of cron and time zones. */
+    /** Knows cron expressions and time zones. */
     private readonly nextTime: NextTime,
-    private readonly propose: (command: Uint8Array, done: () => void) => void,
+    private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
+    private readonly tracer: Pick<Tracer, 'event'>,
   ) {}
 
   /** Called on every tick of a leader. */
   tick(moment: Moment, level: number): void {
-    if (this.isBusy || level < JOBS_LEVEL) return;
-    const { queues, schedules } = this.state.queuesToTend(moment);
-    if (queues.length + schedules.length === 0) return;
-    const times = schedules.map(({ timetable, ...schedule }) => {
-      const { wallMs } = moment;
-      if ('everyMs' in timetable)
-        return { ...schedule, nextMs: nextRound(timetable.everyMs, schedule.atMs, wallMs) };
-      const next = this.nextTime(timetable, wallMs);
-      return { ...schedule, nextMs: next.kind === 'at' ? next.atMs : 0 };
-    });
-    this.isBusy = true;
-    this.propose(encodeCommand({ type: 'tend-queues', queues, times }), () => {
-      this.isBusy = false;
-    });
+    if (this.commandsInFlight > 0 || level < JOBS_LEVEL) return;
+    for (const [queue, untilMs] of this.heldBackUntilMs)
+      if (untilMs <= moment.clusterMs) this.heldBackUntilMs.delete(queue);
+    const { queues, schedules } = this.state.queuesToTend(moment, this.isWanted);
+    const work = new Map<string, QueueWork>(queues.map((queue) => [queue, { queues: [queue], times: [] }]));
+    for (const schedule of schedules) {
+      const { queue, id, atMs } = schedule;
+      const nextMs = this.nextMsOf(schedule, moment);
+      if (nextMs === null) continue;
+      if (!work.has(queue)) work.set(queue, { queues: [], times: [] });
+      work.get(queue)?.times.push({ queue, id, atMs, nextMs });
+    }
+    this.commandsInFlight = work.size;
+    for (const [queue, each] of work)
+      this.propose(encodeCommand({ type: 'tend-queues', ...each }), (response) => {
+        this.commandsInFlight -= 1;
+        if (response.type === 'result' && errorIn(response) !== null) this.holdBack(queue, moment);
+      });
+  }
+
+  private readonly isWanted = ({ queue, timetable }: DueSchedule): boolean =>
+    !this.heldBackUntilMs.has(queue) &&
+    !('cron' in timetable && this.unknownZones.has(timetable.timeZone ?? ''));
+
+  private holdBack(queue: string, { clusterMs }: Moment): void {
+    this.heldBackUntilMs.set(queue, clusterMs + REFUSED_BACKOFF_MS);
+  }
+
+  /** 0: there is no further time. Null: this replica cannot tell, so the schedule stays due for a leader that can. */
+  private nextMsOf(schedule: DueSchedule, moment: Moment): number | null {
+    const { timetable, atMs } = schedule;
+    if ('everyMs' in timetable) return nextRound(timetable.everyMs, atMs, moment.wallMs);
+    const next = this.nextTime(timetable, moment.wallMs);
+    switch (next.kind) {
+      case 'at':
+        return next.atMs;
+      case 'never':
+        return 0;
+      case 'unknown-time-zone':
+        return this.onUnknownZone(schedule, timetable.timeZone ?? '', moment);
+    }
+  }
+
+  private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, moment: Moment): 0 | null {
+    // No release of the time zone database will have such a name.
+    if (timeZone === '' || timeZone.length > ZONE_LENGTH_MAX) return 0;
+    if (this.unknownZones.has(timeZone)) return null;
+    if (this.unknownZones.size < UNKNOWN_ZONES_MAX) this.unknownZones.add(timeZone);
+    else if (this.heldBackUntilMs.has(queue)) return null;
+    else this.holdBack(queue, moment);
+    this.tracer.event('warn', 'schedule-time-zone-unknown', { queue, schedule: id, timeZone });
+    return null;
   }
 }
 

@@ -13,11 +13,20 @@ export class OwnRequests {
 
   /** Proposes a command of the leader's own. `done` is called when it was carried out or its time is up. */
   readonly propose = (command: Uint8Array, done: (response: Response) => void): void => {
+    this.mutate(command, done, true);
+  };
+
+  /** As propose(), from any replica: a follower forwards the command to the leader. */
+  send(command: Uint8Array, done: (response: Response) => void): void {
+    this.mutate(command, done, false);
+  }
+
+  private mutate(command: Uint8Array, done: (response: Response) => void, isLocal: boolean): void {
     const request = { type: 'mutate', timeoutMs: COMMAND_MS, command } as const;
     const token = this.replica.ports.state.rights.enabled ? OWN_TOKEN : NO_TOKEN;
     const reply = (_: number, response: Response): void => done(response);
-    this.replica.requests.request({ reply, token }, 0, request, true);
-  };
+    this.replica.requests.request({ reply, token }, 0, request, isLocal);
+  }
 
   /**
    * Asks the leader which revision the cluster has now. A leader of an older release is not asked: then "now" is what

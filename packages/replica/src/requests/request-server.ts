@@ -11,12 +11,16 @@ import {
   type CommandResult,
   type ErrorCode,
   errorResponse,
+  type JobsRequest,
   KvdError,
   needsOfRequest,
+  newKey,
   NO_TOKEN,
+  queuePrefix,
   type Refusal,
   type Request,
   type Response,
+  type TokenId,
   TOKENS_LEVEL,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
@@ -26,10 +30,12 @@ import { Batcher } from './batcher.js';
 import { FairShares } from './fair-shares.js';
 import { Forwards, ToldAnswers } from './forwards.js';
 import { JobDesk } from './job-desk.js';
+import type { OwnRequests } from './own-requests.js';
 import { deadlineOf, type Outstanding, Pending } from './pending.js';
 import { StateQueue } from './state-queue.js';
 import { StateReader } from './state-reader.js';
 import { Turns } from './turns.js';
+import { WorkerPresence } from './worker-presence.js';
 import type { Ground } from '../ground.js';
 import type { Membership } from '../membership/membership.js';
 import type { StateKeeper } from '../state/state-keeper.js';
@@ -45,6 +51,7 @@ export interface RequestHost extends Ground {
   readonly membership: Membership;
   readonly keeper: StateKeeper;
   readonly serving: Serving;
+  readonly own: Pick<OwnRequests, 'send'>;
   readonly loop: { drain(): void };
 }
 
@@ -62,6 +69,7 @@ export class RequestServer {
   private readonly stateQueue = new StateQueue();
   private readonly reader: StateReader;
   private readonly jobDesk: JobDesk;
+  private readonly presence: WorkerPresence;
   /** Commands that need many keys of the state are prepared one by one. */
   private readonly preparations = new Turns(1);
   /** Requests that wait for a leader. */
@@ -100,6 +108,7 @@ export class RequestServer {
       this.shares,
     );
     this.jobDesk = new JobDesk(this.state, (pending) => this.readStale(pending));
+    this.presence = new WorkerPresence(this.state, (command, done) => replica.own.send(command, done));
     this.forwards = new Forwards(replica, firstForwardId, this.shares);
     this.told = new ToldAnswers((slot) => replica.serving.isApplied(slot));
   }
@@ -218,7 +227,7 @@ export class RequestServer {
       if (refusal !== null) pending.fail(refusal.code, refusal.message);
       else if (request.type === 'mutate') this.foresee(pending, request.command);
       else if (request.type === 'members') this.replica.membership.ask(pending, request);
-      else if (request.type === 'jobs') this.jobDesk.ask(pending, request);
+      else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
         pending.reply({ type: 'cluster-version', version: this.replica.levels.present });
       else this.reader.read(pending, request, slot, this.now);
@@ -226,6 +235,18 @@ export class RequestServer {
       this.reader.fail(pending, error as Error);
     }
   };
+
+  private serveJobs(pending: Pending, request: JobsRequest): void {
+    if (request.of === 'worker' && !pending.forwarded && this.mayWork(pending.token, request.queue))
+      this.presence.onPoll(request, pending.sink);
+    this.jobDesk.ask(pending, request);
+  }
+
+  /** A token that may only read a queue must not be able to mark its workers as offline. */
+  private mayWork(token: TokenId, queue: string): boolean {
+    const needs = () => [newKey(queuePrefix(queue))];
+    return !this.state.rights.enabled || this.state.refusalOf(needs, token, this.wallMs) === null;
+  }
 
   private get now(): Moment {
     return { clusterMs: this.replica.clock.read(this.state.clusterMs), wallMs: this.agreedMs };
@@ -435,6 +456,7 @@ export class RequestServer {
     this.requests = live;
     this.jobDesk.sweep();
     this.held = this.held.filter((pending) => !pending.answered);
+    this.presence.sweep();
   }
 
   // The end
@@ -442,6 +464,7 @@ export class RequestServer {
   forgetSink(sink: ReplySink, requestId?: number): void {
     for (const pending of this.requests)
       if (pending.sink === sink && (requestId ?? pending.requestId) === pending.requestId) pending.forget();
+    if (requestId === undefined) this.presence.onClosed(sink);
   }
 
   failAll(code: ErrorCode, message: string): void {

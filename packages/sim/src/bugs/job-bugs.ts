@@ -10,11 +10,13 @@ interface Draft {
 
 interface Queue {
   readonly name: string;
-  readonly free: { readonly size: number };
-  readonly workers: ReadonlyMap<string, { readonly jobs: ReadonlyMap<string, number> }>;
+  readonly workers: {
+    readonly leastLoaded: string | undefined;
+    values(): Iterable<{ readonly jobs: ReadonlyMap<string, number> }>;
+  };
   readonly lists: { readonly waiting: { from(text: string): Iterable<string> } };
   begun: readonly unknown[];
-  placeOf(id: string): { readonly order: string } | undefined;
+  locationOf(id: string): { readonly order: string } | undefined;
 }
 
 type Step = (draft: Draft, queue: Queue, ...rest: unknown[]) => void;
@@ -23,7 +25,9 @@ interface Dealer {
   readonly deal: Step;
   readonly takeBack: Step;
   readonly wait: Step;
-  operationsOf(...args: unknown[]): readonly { readonly type: string }[];
+  readonly requeue: Step;
+  readonly recordCrash: Step;
+  settle(changes: readonly { readonly key: string }[], moment: unknown, settlement: object): unknown;
 }
 
 const dealerOf = (state: KvState): Dealer => modelOf(state).dealer as Dealer;
@@ -38,8 +42,8 @@ export const JOB_BUGS: readonly Bug[] = [
     ...inClass(dealerOf, 'takeBack', (takeBack, dealer) => (draft, queue, ...rest) => {
       takeBack(draft, queue, ...rest);
       const [id] = [...queue.workers.values()].flatMap(({ jobs }) => [...jobs.keys()]);
-      if (id === undefined || queue.free.size === 0) return;
-      const { order = '' } = queue.placeOf(id) ?? {};
+      if (id === undefined || queue.workers.leastLoaded === undefined) return;
+      const { order = '' } = queue.locationOf(id) ?? {};
       draft.delete(`kvd/queue/${queue.name}/running/${id}`);
       dealer.wait(draft, queue, id, order);
     }),
@@ -81,12 +85,35 @@ export const JOB_BUGS: readonly Bug[] = [
     title: 'a schedule moves on without adding its job',
     scenario,
     seed: 15,
+    ...inClass(dealerOf, 'settle', (settle) => (changes, ...rest) => {
+      const isRun = changes[0]?.key.includes('/schedule/') === true;
+      return settle(isRun ? changes.slice(0, 1) : changes, ...rest);
+    }),
+  },
+  {
+    name: 'unstarted-attempt-counted',
+    title: 'a job that its worker never started loses an attempt when the worker is gone',
+    scenario,
+    seed: 1,
+    ...inClass(dealerOf, 'requeue', (requeue) => (draft, queue, id) => requeue(draft, queue, id, true)),
+  },
+  {
+    name: 'neighbour-blamed',
+    title: 'every job of a worker that is gone is treated as if it had run alone',
+    scenario,
+    seed: 1,
+    ...inClass(dealerOf, 'recordCrash', (record) => (draft, queue, id) => record(draft, queue, id, false)),
+  },
+  {
+    name: 'job-inherits-keys',
+    title: 'a job that replaces another one in the same transaction inherits its attempts and steps',
+    scenario,
+    seed: 1,
     ...inClass(
       dealerOf,
-      'operationsOf',
-      (operationsOf) =>
-        (...args) =>
-          operationsOf(...args).filter(({ type }) => type !== 'enqueue'),
+      'settle',
+      (settle) => (changes, moment, settlement) =>
+        settle(changes, moment, { ...settlement, replaced: undefined }),
     ),
   },
 ];

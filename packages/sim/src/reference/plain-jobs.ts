@@ -2,12 +2,15 @@
  * What queues do by themselves, as JOBS.md has it. Looks at all keys each time, so there is nothing to keep up to date,
  * and nothing to forget.
  */
+import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import { type PlainEntry, type PlainEvent, recordIn, type Versions } from './versions.js';
 import { digits, putEntry } from './plain-txn.js';
 
 export interface PlainMoment {
   readonly clusterMs: number;
   readonly wallMs: number;
+  /** The level of the slot. */
+  readonly level: number;
 }
 
 const QUEUES = { from: 'kvd/queue/', to: 'kvd/queue0' };
@@ -28,10 +31,18 @@ export class PlainQueues {
     return [...this.changed].map(([key, after]) => ({ key, before: this.versions.get(key), after }));
   }
 
-  /** `due`: queues to look at in any case. Then what time has brought counts, too. */
-  settle(due: readonly string[] = []): readonly PlainEvent[] {
+  private get isStrict(): boolean {
+    return this.moment.level >= STRICT_QUEUES_LEVEL;
+  }
+
+  /**
+   * `due`: queues to look at in any case. Then what time has brought counts, too. `added`: the keys of new jobs, each with
+   * the key under which the job waits.
+   */
+  settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly PlainEvent[] {
     const changed = [...this.changed];
     const touched = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
+    if (this.isStrict) for (const [job, waiting] of added) this.forget(job, waiting);
     for (const [key, after] of changed) if (after === null) this.forget(key);
     for (const queue of due) this.bringDue(`kvd/queue/${queue}/`);
     for (const queue of new Set([...touched, ...due])) {
@@ -41,17 +52,22 @@ export class PlainQueues {
     return this.events;
   }
 
-  private forget(key: string): void {
+  private forget(key: string, kept = ''): void {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
     const worker = recordIn(this.get(`${queue}running/${id}`)?.value)['worker'];
-    for (const kind of ['done', 'error', 'notes', 'tries']) this.delete(`${queue}${kind}/${id}`);
-    for (const place of [...this.keys(`${queue}ready/`), ...this.keys(`${queue}later/`)])
-      if (this.get(place)?.value === id) this.delete(place);
+    if (this.isStrict) this.delete(`${queue}crashes/${id}`);
+    for (const kind of ['done', 'error', 'notes']) this.delete(`${queue}${kind}/${id}`);
+    const steps = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
+    if (this.isStrict) for (const step of this.keys(steps)) this.delete(step);
+    this.delete(`${queue}tries/${id}`);
+    for (const place of [...this.keys(`${queue}later/`), ...this.keys(`${queue}ready/`)])
+      if (this.get(place)?.value === id && place !== kept) this.delete(place);
     this.delete(`${queue}running/${id}`);
     this.delete(`${queue}failed/${id}`);
     const own = this.get(`${queue}worker/${String(worker)}`);
-    if (worker !== undefined && own !== null) this.put(own.key, own.value, own.lease);
+    if (worker !== undefined && own !== null && (own.lease !== 0 || !this.isStrict))
+      this.put(own.key, own.value, own.lease);
   }
 
   private bringDue(queue: string): void {
@@ -75,17 +91,49 @@ export class PlainQueues {
   }
 
   private takeBack(queue: string): void {
-    const lost = this.running(queue).filter(
-      ({ worker }) => (this.get(`${queue}worker/${worker}`)?.lease ?? 0) === 0,
-    );
-    lost.sort((a, b) => (a.worker + a.id < b.worker + b.id ? -1 : 1));
-    for (const { id, order } of lost) {
-      const tries = `${queue}tries/${id}`;
-      const before = Number(this.get(tries)?.value ?? 0);
-      this.delete(`${queue}running/${id}`);
-      this.put(tries, String(before + 1));
-      this.put(`${queue}ready/${order}`, id);
+    const reported = this.isStrict
+      ? [...this.names(`${queue}offline/`), ...this.names(`${queue}started/`)]
+      : [];
+    const workers = new Set([...this.running(queue).map(({ worker }) => worker), ...reported]);
+    for (const name of [...workers].sort()) {
+      if ((this.get(`${queue}worker/${name}`)?.lease ?? 0) !== 0) continue;
+      const lost = this.running(queue).filter(({ worker }) => worker === name);
+      const mark = this.isStrict ? this.get(`${queue}started/${name}`) : null;
+      const started = lost.filter(({ claim }) => mark === null || claim <= Number(mark.value));
+      for (const job of lost) {
+        const attempt = this.triesOf(queue, job.id) + 1;
+        const isStarted = started.includes(job);
+        if (isStarted && this.isStrict) this.noteCrash(queue, job.id, attempt, started.length === 1);
+        this.delete(`${queue}running/${job.id}`);
+        if (isStarted) this.put(`${queue}tries/${job.id}`, String(attempt));
+        this.put(`${queue}ready/${job.order}`, job.id);
+      }
+      if (this.isStrict) for (const kind of ['offline', 'started']) this.delete(`${queue}${kind}/${name}`);
     }
+  }
+
+  private noteCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
+    const before = recordIn(this.get(`${queue}crashes/${id}`)?.value);
+    const attempts = Number(
+      /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
+    );
+    const count = Number(before['count'] ?? 0) + 1;
+    const excused = wasAlone ? 0 : Number(before['excused'] ?? 0) + 1;
+    const attemptsLeft = attempts - attempt;
+    const isIsolated = wasAlone ? count > 1 && attemptsLeft > 0 : count > 1 || attemptsLeft <= 1;
+    this.put(
+      `${queue}crashes/${id}`,
+      JSON.stringify({ count, excused, isolatedAttempt: isIsolated ? attempt + 1 : 0 }),
+    );
+  }
+
+  private triesOf(queue: string, id: string): number {
+    return Number(this.get(`${queue}tries/${id}`)?.value ?? 0);
+  }
+
+  private isIsolated(queue: string, id: string): boolean {
+    const { isolatedAttempt } = recordIn(this.get(`${queue}crashes/${id}`)?.value);
+    return this.isStrict && isolatedAttempt === this.triesOf(queue, id) + 1;
   }
 
   private deal(queue: string): void {
@@ -103,9 +151,13 @@ export class PlainQueues {
         .map((key) => key.slice(`${queue}worker/`.length))
         .map((name) => ({ name, jobs: running.filter(({ worker }) => worker === name).length }))
         .filter(({ name, jobs: own }) => own < this.roomOf(queue, name))
+        .filter(
+          ({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)),
+        )
         .sort((a, b) => a.jobs - b.jobs || (a.name < b.name ? -1 : 1));
       if (free === undefined || given >= most) break;
       const id = this.get(place)?.value ?? '';
+      if (free.jobs > 0 && this.isIsolated(queue, id)) break;
       const order = place.slice(`${queue}ready/`.length);
       const own = { worker: free.name, place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
       this.delete(place);
@@ -123,14 +175,25 @@ export class PlainQueues {
 
   private roomOf(queue: string, worker: string): number {
     const { lease = 0, value = '' } = this.get(`${queue}worker/${worker}`) ?? {};
-    return lease === 0 ? 0 : Number(recordIn(value)['room'] ?? 0);
+    const isOffline = this.isStrict && this.get(`${queue}offline/${worker}`) !== null;
+    return lease === 0 || isOffline ? 0 : Number(recordIn(value)['room'] ?? 0);
   }
 
   private running(queue: string) {
     return this.keys(`${queue}running/`).map((key) => {
       const { worker, place, order = digits(Number(place)) } = recordIn(this.get(key)?.value);
-      return { id: key.slice(`${queue}running/`.length), worker: String(worker), order: String(order) };
+      const claim = this.get(key)?.modRevision ?? 0;
+      return {
+        id: key.slice(`${queue}running/`.length),
+        claim,
+        worker: String(worker),
+        order: String(order),
+      };
     });
+  }
+
+  private names(prefix: string): readonly string[] {
+    return this.keys(prefix).map((key) => key.slice(prefix.length));
   }
 
   private keys(prefix: string): readonly string[] {

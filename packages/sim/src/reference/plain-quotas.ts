@@ -2,7 +2,7 @@
  * The reference's quotas, as SECURITY.md ("Teams") describes them. The product keeps running sums. This model only
  * remembers which token is charged for each key, and adds up the keys whenever it is asked, so no sum can drift.
  */
-import type { Asker, KeyRange, Used } from '@kvd/protocol';
+import { type Asker, type KeyRange, STRICT_QUEUES_LEVEL, type Used } from '@kvd/protocol';
 import type { PlainEntry, PlainEvent, Versions } from './versions.js';
 
 /** The token that wrote a key last, and the range of its permissions that allowed the write. */
@@ -13,6 +13,7 @@ export interface Charge {
 
 /** Workers write these keys of a queue while they run jobs. Such writes may use twice the quota. */
 const WORKER_KINDS = ['ready', 'later', 'running', 'failed', 'done', 'tries', 'error', 'notes', 'worker'];
+const STRICT_WORKER_KINDS = [...WORKER_KINDS, 'step', 'started'];
 
 export class PlainQuotas {
   private readonly charges = new Map<string, Charge>();
@@ -48,14 +49,22 @@ export class PlainQuotas {
     return sizeOf(keys.map(([key]) => this.versions.get(key)));
   }
 
-  /** True if the events add to the token's usage and leave it above its quota. */
-  exceeds(writer: Asker, events: readonly PlainEvent[]): boolean {
+  /**
+   * True if the events add to the token's usage and leave it above its quota. `chargeOf`: who is charged for each key that
+   * they write.
+   */
+  exceeds(
+    writer: Asker,
+    events: readonly PlainEvent[],
+    level: number,
+    chargeOf = (key: string) => chargeFor(writer, key),
+  ): boolean {
     const used = this.usedBy(writer);
     const replaced = events.filter(({ key }) => countsFor(writer, this.charges.get(key)));
-    const written = events.filter(({ key }) => countsFor(writer, chargeFor(writer, key)));
+    const written = events.filter(({ key }) => countsFor(writer, chargeOf(key)));
     const removed = sizeOf(replaced.map(({ before }) => before));
     const added = sizeOf(written.map(({ after }) => after));
-    const factor = events.every(({ key, after }) => after === null || isWorkerKey(key)) ? 2 : 1;
+    const factor = events.every(({ key, after }) => after === null || isWorkerKey(key, level)) ? 2 : 1;
     const isOver = (unit: keyof Used, max: number): boolean =>
       max > 0 && added[unit] > removed[unit] && used[unit] - removed[unit] + added[unit] > max * factor;
     return isOver('keys', writer.quota.maxKeys) || isOver('bytes', writer.quota.maxBytes);
@@ -78,9 +87,8 @@ function sizeOf(entries: readonly (PlainEntry | null)[]): Used {
   return { keys: present.length, bytes };
 }
 
-function isWorkerKey(key: string): boolean {
+function isWorkerKey(key: string, level: number): boolean {
   const [top, queues, queue, kind = '', ...rest] = key.split('/');
-  return (
-    top === 'kvd' && queues === 'queue' && queue !== '' && WORKER_KINDS.includes(kind) && rest.length > 0
-  );
+  const kinds = level >= STRICT_QUEUES_LEVEL ? STRICT_WORKER_KINDS : WORKER_KINDS;
+  return top === 'kvd' && queues === 'queue' && queue !== '' && kinds.includes(kind) && rest.length > 0;
 }

@@ -6,6 +6,7 @@ import {
   type RangeCompare,
   rangeOfKey,
   type Request,
+  STRICT_QUEUES_LEVEL,
   type TxnCommand,
   type TxnOperation,
   type TxnOperationResult,
@@ -19,6 +20,8 @@ export interface PlainTxn {
   readonly results: readonly TxnOperationResult[];
   /** The last number of each journal and queue that has new keys, by the prefix of the keys. */
   readonly numbers: ReadonlyMap<string, number>;
+  /** The keys of the jobs that were added, each with the key under which the job waits. */
+  readonly added: ReadonlyMap<string, string>;
 }
 
 /** What a transaction has to know besides the keys. */
@@ -36,6 +39,7 @@ interface Branch {
   readonly call: PlainCall;
   readonly changed: Map<string, PlainEntry | null>;
   readonly numbers: Map<string, number>;
+  readonly added: Map<string, string>;
   /** How many ids of jobs were made. */
   ids: number;
 }
@@ -48,7 +52,7 @@ export function plainTxn(
   const succeeded =
     compares.every((compare) => isTrue(versions.get(text(compare.key)), compare)) &&
     ranges.every((compare) => isTrueOfAll(versions, compare));
-  const branch: Branch = { versions, call, changed: new Map(), numbers: new Map(), ids: 0 };
+  const branch: Branch = { versions, call, changed: new Map(), numbers: new Map(), added: new Map(), ids: 0 };
   const results: TxnOperationResult[] = [];
   for (const operation of succeeded ? success : failure) {
     const result = run(branch, operation);
@@ -56,7 +60,7 @@ export function plainTxn(
     results.push(result);
   }
   const events = [...branch.changed].map(([key, after]) => ({ key, before: versions.get(key), after }));
-  return { succeeded, events, results, numbers: branch.numbers };
+  return { succeeded, events, results, numbers: branch.numbers, added: branch.added };
 }
 
 /** The entry that a put in the next revision makes. */
@@ -155,7 +159,10 @@ function enqueue(
     const made = branch.ids === 1 ? first : `${first}.${branch.ids}`;
     if (present(branch, jobOf(made)) === null) name = made;
   }
-  const done = versions.get(`${prefix}done/${utf8(name)}`);
+  const isStrict = call.level >= STRICT_QUEUES_LEVEL;
+  if (isStrict && branch.added.has(jobOf(name))) return { type: 'enqueued', id: name, added: false };
+  const doneKey = `${prefix}done/${utf8(name)}`;
+  const done = (isStrict ? changed.get(doneKey) : null) ?? versions.get(doneKey);
   const { keepMs: keptMs, endMs } = recordIn(done?.value);
   const isOver = call.level >= JOBS_LEVEL && (keptMs === 0 || Number(endMs) + Number(keptMs) <= call.wallMs);
   if (present(branch, jobOf(name)) !== null && !isOver) return { type: 'enqueued', id: name, added: false };
@@ -178,7 +185,8 @@ function enqueue(
   changed.delete(jobOf(name));
   changed.set(jobOf(name), putEntry(versions, jobOf(name), record));
   changed.set(prefix + place, putEntry(versions, prefix + place, utf8(name)));
-  if (isOver)
+  branch.added.set(jobOf(name), prefix + place);
+  if (isOver && !isStrict)
     for (const kind of ['done', 'error', 'notes', 'tries'])
       if (versions.get(`${prefix}${kind}/${utf8(name)}`) !== null)
         changed.set(`${prefix}${kind}/${utf8(name)}`, null);
@@ -186,11 +194,13 @@ function enqueue(
 }
 
 function moveJob(
-  { versions, changed, call }: Branch,
+  { versions, changed, call, added }: Branch,
   { queue, id: name, to, claim, delayMs, keepMs, value }: Extract<TxnOperation, { type: 'move-job' }>,
 ): TxnOperationResult | ErrorCode {
   const prefix = `kvd/queue/${utf8(queue)}/`;
   const id = utf8(name);
+  const isStrict = call.level >= STRICT_QUEUES_LEVEL;
+  if (isStrict && added.has(`${prefix}job/${id}`)) return { type: 'job-moved', moved: false };
   const places = ['ready/', 'later/'].flatMap((kind) =>
     versions
       .keysIn({ from: prefix + kind, to: `${prefix + kind}~` })
@@ -216,7 +226,11 @@ function moveJob(
   const start = 'startMs' in record ? `,"startMs":${Number(record['startMs'])}` : '';
   if (to === 'waiting') {
     if (left === failed?.key) set(`tries/${id}`, null);
-    set(`ready/${order}`, id);
+    if (left === failed?.key && isStrict) set(`crashes/${id}`, null);
+    set(
+      delayMs === 0 || !isStrict ? `ready/${order}` : `later/${digits(call.wallMs + delayMs)}-${order}`,
+      id,
+    );
   } else if (to === 'delayed') {
     set(`tries/${id}`, String(Number(versions.get(`${prefix}tries/${id}`)?.value ?? 0) + 1));
     set(`error/${id}`, json);

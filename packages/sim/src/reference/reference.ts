@@ -17,23 +17,25 @@ import {
   MANY_RANGES_LEVEL,
   nameOfOwner,
   NO_ORIGIN,
-  op,
   type OperationOutcome,
   type Origin,
   OWN_TOKEN,
   QUOTAS_LEVEL,
   type RevisionNote,
+  type ScheduleTime,
   SESSION_TTL_MS,
   splitAsked,
+  STRICT_QUEUES_LEVEL,
   type TxnOperation,
   type Used,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
 import { PlainRights } from './plain-rights.js';
 import { PlainQueues } from './plain-jobs.js';
-import { PlainQuotas } from './plain-quotas.js';
-import { type PlainCall, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
-import { type PlainEvent, type PlainRange, recordIn, Versions } from './versions.js';
+import { type Charge, PlainQuotas } from './plain-quotas.js';
+import { scheduleOperations } from './plain-schedules.js';
+import { type PlainCall, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
+import { type PlainEvent, type PlainRange, Versions } from './versions.js';
 
 /** A sign of life of a session is recorded only when the last recorded one is this old. */
 const ACTIVITY_GRAIN_MS = 10_000;
@@ -286,10 +288,10 @@ export class Reference {
       case 'txn': {
         const done = plainTxn(versions, command, this.txnCall(caller));
         if (typeof done === 'string') return error(done);
-        const { succeeded, events, results, numbers } = done;
+        const { succeeded, events, results, numbers, added } = done;
         if (this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
         for (const [prefix, last] of numbers) this.numbers.set(prefix, last);
-        const revision = this.commit(events, note, caller.writer);
+        const revision = this.commit(events, note, caller.writer, added);
         return { type: 'txn', revision, succeeded, results };
       }
       case 'lease-grant': {
@@ -347,19 +349,27 @@ export class Reference {
   }
 
   private exceedsQuota(events: readonly PlainEvent[], { writer }: Caller): boolean {
-    return writer !== null && this.rights.enabled && this.quotas.exceeds(writer, events);
+    return writer !== null && this.rights.enabled && this.quotas.exceeds(writer, events, this.level);
   }
 
-  private commit(events: readonly PlainEvent[], note: RevisionNote, writer: Asker | null = null): number {
+  private commit(
+    events: readonly PlainEvent[],
+    note: RevisionNote,
+    writer: Asker | null = null,
+    added?: PlainTxn['added'],
+  ): number {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
-    this.versions.commit(this.level < JOBS_LEVEL ? events : this.queues(events, note).settle(), note);
+    this.versions.commit(
+      this.level < JOBS_LEVEL ? events : this.queues(events, note).settle([], added),
+      note,
+    );
     this.quotas.forgetDeleted();
     return this.revision;
   }
 
   private queues(events: readonly PlainEvent[], { wallMs }: RevisionNote): PlainQueues {
-    return new PlainQueues(this.versions, events, { clusterMs: this.clusterMs, wallMs });
+    return new PlainQueues(this.versions, events, { clusterMs: this.clusterMs, wallMs, level: this.level });
   }
 
   private tendQueues(
@@ -368,31 +378,52 @@ export class Reference {
   ): CommandResult {
     const { versions } = this;
     const note = noteOf({ ...caller, principal: '', reason: 'time has come for jobs' }, null, '');
-    const success = times.flatMap(({ queue, id, atMs, nextMs }): TxnOperation[] => {
-      const key = `kvd/queue/${queue}/schedule/${id}`;
-      const record = recordIn(versions.get(key)?.value);
-      if (versions.get(key) === null || (record['nextMs'] ?? 0) !== atMs || atMs > caller.wallMs) return [];
-      const data = Buffer.from(versions.get(`kvd/queue/${queue}/scheduled/${id}`)?.value ?? 'null', 'latin1');
-      const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
-      const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
-      const waiting = versions.keysIn({ from: `kvd/queue/${queue}/ready/`, to: `kvd/queue/${queue}/ready0` });
-      const isHeldUp =
-        versions.get(`kvd/queue/${queue}/paused`) !== null &&
-        waiting.some((place) => versions.get(place)?.value === last);
-      const isRun = atMs > 0 && !isHeldUp;
-      const next = { ...record, ...(isRun && { lastMs: atMs }), nextMs: nextMs === 0 ? null : nextMs };
-      const put = op.put(key, JSON.stringify(next), { keepLease: true });
-      return isRun ? [put, { ...job, data }] : [put];
-    });
-    const txn = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] } as const;
-    const done = plainTxn(versions, txn, this.txnCall(caller));
+    const commit = (done: PlainTxn, due: readonly string[]): void => {
+      for (const [prefix, last] of done.numbers) this.numbers.set(prefix, last);
+      const events = this.queues(done.events, note).settle(due, done.added);
+      if (events.length > 0) versions.commit(events, note);
+      this.quotas.forgetDeleted();
+    };
+    const isStrict = this.level >= STRICT_QUEUES_LEVEL;
+    if (isStrict) for (const time of times) commit(this.runSchedule(time, caller), []);
+    const together = isStrict
+      ? []
+      : times.flatMap((time) => scheduleOperations(versions, time, caller.wallMs));
+    const done = this.transact(together, caller);
     if (typeof done === 'string') return error(done);
-    for (const [prefix, last] of done.numbers) this.numbers.set(prefix, last);
-    const events = this.queues(done.events, note).settle(queues);
     this.quotas.charge(done.events, caller.writer);
-    if (events.length > 0) versions.commit(events, note);
-    this.quotas.forgetDeleted();
+    commit(done, queues);
     return DONE;
+  }
+
+  /** Charges the job to the token that wrote the schedule, or skips the job if that token's quota is used up. */
+  private runSchedule(time: ScheduleTime, caller: Caller): PlainTxn {
+    const { versions, quotas } = this;
+    const [schedule = '', data = ''] = ['schedule', 'scheduled'].map(
+      (kind) => `kvd/queue/${time.queue}/${kind}/${time.id}`,
+    );
+    const charges = [quotas.chargeOf(schedule), quotas.chargeOf(data)].filter((each) => each !== undefined);
+    const tokenOf = ({ owner }: Charge): Asker | null => this.rights.askerNamed(nameOfOwner(owner));
+    const hasQuota = (token: Asker | null): boolean =>
+      token !== null && token.quota.maxKeys + token.quota.maxBytes > 0;
+    const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
+    const chargeOf = (key: string): Charge | undefined => (key === schedule ? quotas.chargeOf(key) : charge);
+    const operations = scheduleOperations(versions, time, caller.wallMs);
+    const done = this.transact(operations, caller) as PlainTxn;
+    const payer =
+      charge !== undefined && operations.length > 1 && this.rights.enabled ? tokenOf(charge) : null;
+    if (payer !== null && quotas.exceeds(payer, done.events, this.level, chargeOf))
+      return this.transact(
+        scheduleOperations(versions, time, caller.wallMs, 'quota-exceeded'),
+        caller,
+      ) as PlainTxn;
+    for (const { key } of done.events) quotas.setCharge(key, chargeOf(key));
+    return done;
+  }
+
+  private transact(success: readonly TxnOperation[], caller: Caller): PlainTxn | ErrorCode {
+    const txn = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] } as const;
+    return plainTxn(this.versions, txn, this.txnCall(caller));
   }
 
   private delete(keys: readonly string[], note: RevisionNote): CommandResult {

@@ -2,23 +2,29 @@
  * A holder of a lease that also works on a queue: it says how many jobs it takes, hears of those that it gets, and ends,
  * fails or forgets them.
  */
-import { op, type StoredJob, type TxnOperation } from '@kvd/protocol';
+import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
 import type { Caller } from './caller.js';
 import { mutateOnce } from './requests.js';
 import { always } from './transactions.js';
 
 const QUEUE = 'a';
+const KEYS = new QueueKeys(QUEUE);
 const ACCEPTED = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const REFUSED = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
 
 export function work(caller: Caller, lease: number, pauseMs: number, random: Random): void {
   const name = lease.toString(16);
   let rounds = random.integer(2, 8);
+  const offline = KEYS.of('offline', name);
   const limit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
   const schedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
   const worker = op.put(`kvd/queue/${QUEUE}/worker/${name}`, `{"room":${random.integer(1, 3)}}`, { lease });
-  send([worker, ...random.pick([[], [], [limit], [schedule]])], () => take(0));
+  // Workers of 0.4.0 and over HTTP do not report which jobs they have started.
+  const reportsStarts = random.chance(0.6);
+  const startedThrough = (claim: number): TxnOperation => op.put(KEYS.of('started', name), String(claim));
+  const reports = reportsStarts ? [startedThrough(0)] : [];
+  send([worker, ...reports, ...random.pick([[], [], [limit], [schedule]])], () => take(0));
 
   /** Asks for the jobs that it has got after this claim. */
   function take(after: number): void {
@@ -36,7 +42,11 @@ export function work(caller: Caller, lease: number, pauseMs: number, random: Ran
       },
       (_, response) => {
         const jobs = response?.type === 'jobs' ? response.jobs : [];
-        for (const job of jobs) if (job.claim > after) end(job);
+        const fresh = jobs.filter(({ claim }) => claim > after);
+        if (reportsStarts && fresh.length > 0)
+          send([startedThrough(Math.max(...fresh.map(({ claim }) => claim)))]);
+        if (random.chance(0.1)) send([random.pick([op.put(offline, ''), op.delete(offline)])]);
+        for (const job of fresh) end(job);
         caller.clock.after(pauseMs, () => take(Math.max(after, ...jobs.map(({ claim }) => claim))));
       },
       REFUSED,
@@ -45,9 +55,12 @@ export function work(caller: Caller, lease: number, pauseMs: number, random: Ran
 
   function end({ id, claim }: StoredJob): void {
     const to = random.pick(['done', 'done', 'done', 'delayed', 'failed', 'waiting', 'forgotten']);
+    if (random.chance(0.3)) send([op.put(KEYS.step(id, random.integer(1, 2)), '{"name":"s","result":1}')]);
     if (to === 'forgotten') return;
     const result = to === 'done' && random.chance(0.3) ? claim : undefined;
-    send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs: to === 'delayed' ? 300 : 0 })]);
+    const delayMs = to === 'delayed' || (to === 'waiting' && random.chance(0.5)) ? 300 : 0;
+    const again = to === 'done' && random.chance(0.3) ? [op.enqueue(QUEUE, 0, { id, attempts: 2 })] : [];
+    send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs }), ...again]);
   }
 
   function send(operations: readonly TxnOperation[], then: () => void = () => undefined): void {

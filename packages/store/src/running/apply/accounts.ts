@@ -72,6 +72,11 @@ export class Accounts {
     return account.number;
   }
 
+  /** Empty: there is no such account, or its token has ended. */
+  ownerOf(number: number): string {
+    return this.byNumber.get(number)?.owner ?? '';
+  }
+
   /** A record of the key comes (1) or goes (-1). */
   count(key: string, kept: KvRecord | null, sign: 1 | -1): void {
     const account = kept === null ? undefined : this.byNumber.get(accountOf(kept));
@@ -97,13 +102,13 @@ export class Accounts {
   }
 
   /** Why the token may not make these changes; null: it may. What does not add to its keys or bytes is never refused. */
-  refusalOf(asker: Asker, changes: readonly (Change | Victims)[]): Failure | null {
+  refusalOf(asker: Asker, changes: readonly (Change | Victims)[], level: number): Failure | null {
     const { maxKeys, maxBytes } = asker.quota;
     if (maxKeys === 0 && maxBytes === 0) return null;
     const growth = this.growthOf(asker, changes);
     const used = this.usedBy(asker);
     const isWork = changes.every(
-      (change) => change instanceof Victims || change.after === null || isOfWork(change.key),
+      (change) => change instanceof Victims || change.after === null || isOfWork(change.key, level),
     );
     for (const [unit, max] of [
       ['keys', maxKeys],

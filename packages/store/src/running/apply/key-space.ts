@@ -176,10 +176,25 @@ export class KeySpace {
   changesOf(victims: Victims, ranges = 1): readonly (Change | Victims)[] {
     const togetherKeys = ranges > FEW_RANGES ? this.togetherKeys / FEW_RANGES : this.togetherKeys;
     if (victims.length >= togetherKeys && victims.isWhole) return [victims];
+    return this.singleChangesOf(victims);
+  }
+
+  singleChangesOf(victims: Victims): readonly Change[] {
     return victims.keys.map((key, i) => {
       const record = victims.recordAt(i);
       return { key, before: record === null ? this.before(key) : record, after: null };
     });
+  }
+
+  /**
+   * The same keys with all their records. Whether records were left out while the range was read depends on what this
+   * replica had flushed, so it must not decide how the keys are deleted.
+   */
+  withAllRecords(victims: Victims): Victims {
+    if (victims.isWhole) return victims;
+    const whole = new Victims();
+    for (const { key, before } of this.singleChangesOf(victims)) whole.add(key, before as KvRecord);
+    return whole;
   }
 
   /** Notes how much room the history of a change takes. */

@@ -10,6 +10,7 @@ import {
   type ClusterMs,
   type Command,
   type CommandResult,
+  DELETED_STEPS_MAX,
   type Held,
   HISTORY_LEVEL,
   holdsPrograms,
@@ -21,7 +22,6 @@ import {
   type LeaseId,
   LEVEL,
   nameOfOwner,
-  NO_ORIGIN,
   NO_TOKEN,
   type Origin,
   OWN_TOKEN,
@@ -30,6 +30,7 @@ import {
   type RevisionNote,
   type RightsCommand,
   ROLES_LEVEL,
+  STRICT_QUEUES_LEVEL,
   TIMES_LEVEL,
   type TokenId,
   TXN_KEPT_RESULT_BYTES_MAX,
@@ -43,12 +44,13 @@ import type { OrderedStore } from '../../database/ordered-store.js';
 import type { Steps } from '../../steps.js';
 import { CompactedRevision } from '../history/compacted-revision.js';
 import { VersionSpans } from '../history/version-spans.js';
-import { Dealer } from '../queues/dealer.js';
-import type { QueueIndex } from '../queues/queue-index.js';
-import { asText, QUEUES, type QueueTable } from '../queues/queue-table.js';
+import { Dealer, type ReplacedJobs, type Settlement } from '../queues/dealer.js';
+import { containsQueueKeys, QUEUES } from '../queues/queue-keys.js';
+import type { QueueTable } from '../queues/queue-table.js';
+import { tendQueues } from '../queues/tend-queues.js';
 import { addConfiguration, levelAt, trimConfigurations } from '../state/configurations.js';
 import type { TextRange } from '../state/key-range.js';
-import { type Change, leaseName } from '../state/kv-record.js';
+import { type Change, type KvRecord, leaseName } from '../state/kv-record.js';
 import type { KvStateOptions } from '../state/kv-state-options.js';
 import type { LoadedState, Tables } from '../state/state-loader.js';
 import { type Retention, type StateHead, stateKey } from '../state/state-records.js';
@@ -168,6 +170,8 @@ export class StateModel {
     return this.tables.hashWith(this.space.hash);
   }
 
+  private readonly lookup = (key: string): KvRecord | null => this.space.lookup(key);
+
   /** The record on disk under a logical key. */
   readonly onDisk = (logical: Buffer): Buffer | undefined =>
     this.store.get(stateKey(this.generation, logical));
@@ -254,6 +258,7 @@ export class StateModel {
     const { wallMs } = batch;
     const level = this.levelAt(slot);
     this.slotLevel = level;
+    this.queues.enterLevel(level, this.lookup);
     const inSlot = { deleted: 0 };
     if (level >= IDENTITY_LEVEL && wallMs > 0) this.rights.endByClusterTime(wallMs);
     const results = batch.commands.map((command, index) => {
@@ -432,7 +437,10 @@ export class StateModel {
       case 'delete-range': {
         const live = this.live(call.ranges, call.inSlot)(command);
         if (isFailure(live)) return live;
-        return this.deleteAll(this.space.changesOf(live), this.note(command.origin, call, session));
+        const changes = this.space.changesOf(live);
+        return (
+          this.tooManySteps(changes) ?? this.deleteAll(changes, this.note(command.origin, call, session))
+        );
       }
       case 'txn':
         return this.txn(command, call, session);
@@ -502,7 +510,18 @@ export class StateModel {
   }
 
   private overQuota(changes: readonly (Change | Victims)[], { writer }: Call): CommandResult | null {
-    return writer !== null && this.rights.enabled ? this.rights.accounts.refusalOf(writer, changes) : null;
+    if (writer === null || !this.rights.enabled) return null;
+    return this.rights.accounts.refusalOf(writer, changes, this.slotLevel);
+  }
+
+  /** Deleting a job deletes its steps, so a small command could make a revision of any size. */
+  private tooManySteps(
+    changes: readonly (Change | Victims)[],
+    replaced?: ReplacedJobs,
+  ): CommandResult | null {
+    if (this.dealer.deletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX) return null;
+    const message = `these jobs have more than ${DELETED_STEPS_MAX} steps together: delete them in parts`;
+    return errorResult('KVD_TOO_LARGE', message);
   }
 
   /** The key may be that of a journal entry or a job whose number its writer has chosen. */
@@ -524,46 +543,62 @@ export class StateModel {
     return { type: 'deleted', revision, deleted };
   }
 
-  private commit(changes: readonly (Change | Victims)[], note: RevisionNote): Revision {
-    if (!areSingle(changes)) {
-      for (const change of changes)
-        if (change instanceof Victims) this.queues.noteVictims(change);
-        else this.queues.note(change.key, change.after);
-      return this.space.commitLarge(changes, note);
-    }
+  private commit(
+    changes: readonly (Change | Victims)[],
+    note: RevisionNote,
+    settlement: Settlement = {},
+  ): Revision {
+    if (!changes.every(isSingle)) return this.commitLarge(changes, note, settlement);
     const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES));
-    return this.space.commit(isOfQueue ? this.withJobs(changes, note) : changes, note);
+    return this.space.commit(isOfQueue ? this.withJobs(changes, note, settlement) : changes, note);
   }
 
-  /** Adds what queues do by themselves after these changes. `due`: queues to look at in any case. */
+  /** The dispatcher cannot see into keys that are deleted together. If queues have some, the leader's timers follow up. */
+  private commitLarge(
+    changes: readonly (Change | Victims)[],
+    note: RevisionNote,
+    settlement: Settlement,
+  ): Revision {
+    const hidesJobs = changes.some((change) => change instanceof Victims && containsQueueKeys(change));
+    if (this.queues.isStrict && !hidesJobs) {
+      const settled = this.withJobs(changes.filter(isSingle), note, settlement);
+      return this.space.commitLarge(inOriginalOrder(changes, settled), note);
+    }
+    for (const change of changes)
+      if (change instanceof Victims) this.queues.noteVictims(change);
+      else this.queues.note(change.key, change.after);
+    return this.space.commitLarge(changes, note);
+  }
+
+  /** Adds what queues do by themselves after these changes. */
   private withJobs(
     changes: readonly Change[],
     { wallMs }: RevisionNote,
-    due: readonly QueueIndex[] = [],
+    settlement: Settlement,
   ): readonly Change[] {
     if (this.slotLevel >= JOBS_LEVEL)
-      return this.dealer.settle(changes, { clusterMs: this.clusterMs, wallMs }, due);
+      return this.dealer.settle(changes, { clusterMs: this.clusterMs, wallMs }, settlement);
     for (const { key, after } of changes) this.queues.note(key, after);
     return changes;
   }
 
-  private tendQueues({ queues, times }: CommandOf<'tend-queues'>, call: Call): CommandResult {
-    const { space, clusterMs } = this;
+  private tendQueues(command: CommandOf<'tend-queues'>, call: Call): CommandResult {
+    const { space, queues, rights, clusterMs } = this;
     const { wallMs } = call;
-    const success = this.dealer.operationsOf(times, wallMs);
-    const txnCall = this.txnCall(call);
-    const done = runTxn(
-      space,
-      { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] },
-      txnCall,
-    );
-    if (isFailure(done)) return done;
-    txnCall.numbers.commit(clusterMs);
-    const due = queues.flatMap((name) => this.queues.get(asText(name)) ?? []);
     const note = { ...NO_NOTE, wallMs, clusterMs: this.notedMs, reason: 'time has come for jobs' };
-    const changes = this.withJobs(done.changes as readonly Change[], note, due);
-    if (changes.length > 0) space.commit(changes, note);
-    return DONE;
+    const commit = (changes: readonly Change[], settlement: Settlement): void => {
+      const settled = this.withJobs(changes, note, settlement);
+      if (settled.length > 0) space.commit(settled, note);
+    };
+    return tendQueues(command, {
+      space,
+      queues,
+      rights,
+      clusterMs,
+      wallMs,
+      txnCall: () => this.txnCall(call),
+      commit,
+    });
   }
 
   private txnCall(
@@ -595,17 +630,20 @@ export class StateModel {
     const txnCall = this.txnCall(call, isKept ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX);
     const done = runTxn(this.space, command, txnCall);
     if (isFailure(done)) return done;
-    const { succeeded, changes, results } = done;
+    const { succeeded, changes, results, replaced } = done;
     const result = { type: 'txn', revision: this.revision, succeeded, results } as const;
     if (isKept && !this.once.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
-    const refusal = this.overQuota(changes, call);
+    const refusal = this.overQuota(changes, call) ?? this.tooManySteps(changes, replaced);
     if (refusal !== null) return refusal;
     txnCall.numbers.commit(this.clusterMs);
     for (const change of changes)
       if (!(change instanceof Victims) && change.after !== null) this.noteNumber(change.key, call);
-    return { ...result, revision: this.commit(changes, this.note(command.origin, call, session)) };
+    return {
+      ...result,
+      revision: this.commit(changes, this.note(command.origin, call, session), { replaced }),
+    };
   }
 
   /** Looks up the ranges of one command, in order. */
@@ -616,7 +654,9 @@ export class StateModel {
       if (loaded === undefined) throw new Error('S6: a range is read that was not prepared');
       const layers = new Set([...this.space.writeBack.layers(), ...loaded.layers]);
       const live = liveIn(range, [...layers], loaded.victims);
-      return isFailure(live) ? live : (tally.refusalOf(range, live) ?? live);
+      if (isFailure(live)) return live;
+      const refusal = tally.refusalOf(range, live);
+      return refusal ?? (this.slotLevel >= STRICT_QUEUES_LEVEL ? this.space.withAllRecords(live) : live);
     };
   }
 
@@ -691,8 +731,23 @@ function tooLarge(done: ReturnType<LiveIn> | ReturnType<typeof runTxn>): Command
   return isFailure(done) && done.code === 'KVD_TOO_LARGE' ? done : null;
 }
 
-function areSingle(changes: readonly (Change | Victims)[]): changes is readonly Change[] {
-  return !changes.some((change) => change instanceof Victims);
+function isSingle(change: Change | Victims): change is Change {
+  return !(change instanceof Victims);
+}
+
+/** `changes`, with the single ones replaced by `settled`. What is new in `settled` comes last. */
+function inOriginalOrder(
+  changes: readonly (Change | Victims)[],
+  settled: readonly Change[],
+): readonly (Change | Victims)[] {
+  const left = new Map(settled.map((change) => [change.key, change]));
+  const ordered = changes.flatMap((change): Change | Victims | [] => {
+    if (change instanceof Victims) return change;
+    const own = left.get(change.key);
+    left.delete(change.key);
+    return own ?? [];
+  });
+  return [...ordered, ...left.values()];
 }
 
 const NO_NOTE: RevisionNote = {

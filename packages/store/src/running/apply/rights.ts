@@ -21,6 +21,7 @@ import {
   LOGIN_KEYS_MAX,
   moreRights,
   type MoreRights,
+  nameOfOwner,
   NO_MORE,
   NO_QUOTA,
   NO_TOKEN,
@@ -235,6 +236,12 @@ export class RightsTable extends Table {
   /** The name under which the token owns sessions and leases; empty: there is no such token. */
   ownerNamed(name: string): string {
     return this.byName.get(name)?.asker.owner ?? '';
+  }
+
+  /** The token for which the keys of an account count. Null: none. */
+  askerOfAccount(number: number): Asker | null {
+    const owner = this.accounts.ownerOf(number);
+    return owner === '' ? null : (this.byName.get(nameOfOwner(owner))?.asker ?? null);
   }
 
   has(name: string): boolean {

@@ -21,24 +21,30 @@ import {
 } from '@kvd/protocol';
 import { asBuffer, keyBytes, keyText } from '../../bytes/bytes.js';
 import { freeOrder } from '../queues/free-order.js';
-import { changesOfMove, jobFields, triesIn } from '../queues/job-changes.js';
+import type { ReplacedJobs } from '../queues/dealer.js';
+import { changesOfMove, jobFields } from '../queues/job-changes.js';
 import type { QueueIndex } from '../queues/queue-index.js';
-import { asText, prefixOf, type QueueTable } from '../queues/queue-table.js';
+import { asText, containsQueueKeys, prefixOf } from '../queues/queue-keys.js';
+import type { QueueTable } from '../queues/queue-table.js';
 import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
 import { errorResult, type Failure, type RangeRead } from './batches.js';
 import type { NewNumbers } from './journals.js';
 import type { KeySpace } from './key-space.js';
 import { areIn, Victims } from './victims.js';
 
-interface TxnDone {
+export interface TxnDone {
   readonly succeeded: boolean;
   readonly changes: readonly (Change | Victims)[];
   readonly results: readonly TxnOperationResult[];
+  /** New jobs whose ids had other keys before the transaction. The dispatcher deletes those. */
+  readonly replaced: ReplacedJobs;
 }
 
 type OperationOf<Type> = Extract<TxnOperation, { readonly type: Type }>;
 
 const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a key at most once');
+
+const NONE_REPLACED: ReplacedJobs = new Map();
 
 /** Returns the keys in a range, or why they cannot be deleted or compared. */
 export type LiveIn = (range: RangeRead) => Victims | Failure;
@@ -76,19 +82,26 @@ export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): Txn
     succeeded &&= holdsInRange(space, compare, live);
   }
   const operations = succeeded ? command.success : command.failure;
-  const deletions = operations.filter(({ type }) => type === 'delete-range').length;
-  const branch = new Branch(space, call, deletions);
+  const branch = new Branch(space, call, operations);
   for (const operation of operations) {
     const failure = branch.run(operation) ?? branch.refuseLarge();
     if (failure !== null) return failure;
   }
-  return { succeeded, changes: [...branch.changes.values()], results: branch.results };
+  return {
+    succeeded,
+    changes: [...branch.changes.values()],
+    results: branch.results,
+    replaced: branch.replaced ?? NONE_REPLACED,
+  };
 }
 
 class Branch {
   /** By key, in order. Keys that are deleted together are stored under the first of them. */
   readonly changes = new Map<string, Change | Victims>();
   readonly results: TxnOperationResult[] = [];
+  replaced: Map<string, string> | null = null;
+  /** The keys `job/ID` of the jobs that this branch has added, or finished without keeping their id. */
+  private jobs: Map<string, 'added' | 'finished'> | null = null;
   private readonly deleted: Victims[] = [];
   private readonly attached = new Map<LeaseId, number>();
   private bytes = 0;
@@ -99,8 +112,7 @@ class Branch {
   constructor(
     private readonly space: KeySpace,
     private readonly call: TxnCall,
-    /** Number of its range deletions. */
-    private readonly deletions: number,
+    private readonly operations: readonly TxnOperation[],
   ) {}
 
   /** To be called after each operation. */
@@ -141,7 +153,7 @@ class Branch {
       case 'delete-range': {
         const live = this.call.liveIn(operation);
         if (isFailure(live)) return live;
-        for (const change of this.space.changesOf(live, this.deletions)) {
+        for (const change of this.changesOfRange(live)) {
           if (change instanceof Victims) this.deleted.push(change);
           this.changes.set(change instanceof Victims ? (change.keys[0] as string) : change.key, change);
         }
@@ -149,6 +161,14 @@ class Branch {
         return null;
       }
     }
+  }
+
+  /** Keys that are deleted together cannot be changed again, as the operations on jobs may need to. */
+  private changesOfRange(live: Victims): readonly (Change | Victims)[] {
+    const { space, operations, call } = this;
+    const changesJobs = operations.some(({ type }) => type === 'enqueue' || type === 'move-job');
+    if (call.queues.isStrict && changesJobs && containsQueueKeys(live)) return space.singleChangesOf(live);
+    return space.changesOf(live, operations.filter(({ type }) => type === 'delete-range').length);
   }
 
   private recordOf(key: string): KvRecord | null {
@@ -201,7 +221,8 @@ class Branch {
     const { wallMs, level, queues } = this.call;
     const known = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
     const isOver = known?.isOver(asText(name), wallMs) === true;
-    const added = isOver || this.recordOf(job) === null;
+    const inBranch = this.jobs?.get(job);
+    const added = inBranch === undefined ? isOver || this.recordOf(job) === null : inBranch === 'finished';
     this.results.push({ type: 'enqueued', id: name, added });
     if (!added) return null;
     const rest = `,${jobFields(operation, level < JOBS_LEVEL ? null : wallMs)}}`;
@@ -216,10 +237,22 @@ class Branch {
     this.changes.delete(job);
     const failure =
       this.write(jobs + name, record) ?? this.write(prefix + placeOf(number), Buffer.from(name));
-    return failure ?? (isOver ? this.clear(known as QueueIndex, asText(name)) : null);
+    if (failure !== null) return failure;
+    if (!queues.isStrict) return isOver ? this.clear(known as QueueIndex, asText(name)) : null;
+    this.noteJob(job, 'added');
+    if (known?.hasKeysOf(asText(name)) === true) {
+      this.replaced ??= new Map();
+      this.replaced.set(job, asText(prefix + placeOf(number)));
+    }
+    return null;
   }
 
-  /** Deletes what is kept for a job that is over, whose id another one gets. */
+  private noteJob(key: string, what: 'added' | 'finished'): void {
+    this.jobs ??= new Map();
+    this.jobs.set(key, what);
+  }
+
+  /** Below STRICT_QUEUES_LEVEL: deletes what is kept for a job that is over, whose id another one gets. */
   private clear(queue: QueueIndex, id: string): Failure | null {
     for (const key of queue.keysOf(id)) {
       const failure = this.changeTo(`${prefixOf(queue.name)}${key}`, null);
@@ -229,29 +262,30 @@ class Branch {
   }
 
   private moveJob(operation: OperationOf<'move-job'>): Failure | null {
-    const { queue: name, id, to, claim } = operation;
-    const queue = this.call.queues.get(asText(name));
-    const place = queue?.placeOf(asText(id));
-    const isHeld = place?.state === 'running' && (claim === 0 || claim === queue?.claimOf(asText(id)));
+    const { queue: name, to, claim, keepMs } = operation;
+    const { wallMs, numbers, queues } = this.call;
+    const id = asText(operation.id);
+    const queue = queues.get(asText(name));
+    const job = `${prefixOf(asText(name))}job/${id}`;
+    // The index still describes the job that had the id before this branch replaced it.
+    const location = this.jobs?.get(job) === 'added' ? undefined : queue?.locationOf(id);
+    const isHeld = location?.state === 'running' && (claim === 0 || claim === queue?.claimOf(id));
     const mayBegin =
-      to === 'waiting' && claim === 0 && (place?.state === 'failed' || place?.state === 'delayed');
+      to === 'waiting' && claim === 0 && (location?.state === 'failed' || location?.state === 'delayed');
     const moved = isHeld || mayBegin;
     this.results.push({ type: 'job-moved', moved });
-    if (!moved || queue === undefined || place === undefined) return null;
-    const { wallMs, numbers } = this.call;
-    const order = freeOrder(queue, place.order, numbers);
+    if (!moved || queue === undefined || location === undefined) return null;
+    const order = freeOrder(queue, location.order, numbers);
     if (typeof order !== 'string') return order;
-    for (const [key, value] of changesOfMove(operation, { ...place, order, wallMs })) {
-      const text = `${prefixOf(queue.name)}${key}`;
-      const failure = this.changeTo(text, value === 'tried' ? this.triedOnceMore(text) : value);
+    const prefix = prefixOf(queue.name);
+    const tries = areIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.of(id).tries ?? 0);
+    const { isStrict } = queues;
+    for (const [key, value] of changesOfMove(operation, { ...location, order, tries, wallMs, isStrict })) {
+      const failure = this.changeTo(prefix + key, value);
       if (failure !== null) return failure;
     }
+    if (isStrict && to === 'done' && keepMs === 0) this.noteJob(job, 'finished');
     return null;
-  }
-
-  private triedOnceMore(key: string): Uint8Array {
-    const record = this.recordOf(key);
-    return Buffer.from(String(triesIn(record === null ? null : valueOf(record)) + 1));
   }
 
   /** Puts or deletes a key that the state has made. */

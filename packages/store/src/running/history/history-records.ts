@@ -208,6 +208,9 @@ export function decodeRevisions(logical: Buffer, body: Buffer): RevisionPart[] {
   });
 }
 
+/** Below STRICT_QUEUES_LEVEL, a queue can derive a key from a hand-written one and exceed the limit by a few bytes. */
+const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;
+
 function readPart(reader: MsgpackReader): RevisionPart {
   const width = reader.readArrayHeader(PART_FIELDS + 1, 'part of a revision');
   if (width < PART_FIELDS) reader.refuse(`a part of a revision with ${width} fields`);
@@ -219,7 +222,7 @@ function readPart(reader: MsgpackReader): RevisionPart {
   const events: StoredEvent[] = [];
   for (let i = 0; i < length; i += EVENT_FIELDS) {
     const kind = reader.readUint('kind of an event') === PUT ? 'put' : 'delete';
-    const key = keyText(reader.readBin('key', KEY_BYTES_MAX));
+    const key = keyText(reader.readBin('key', STORED_KEY_BYTES_MAX));
     events.push({ kind, key, before: reader.readUint('version before') });
   }
   if (width === PART_FIELDS) return { revision, note, index, more, events };

@@ -31,6 +31,13 @@ export class RevisionLog {
   /** Revisions must come in order, without gaps. */
   add({ revision, note, events }: RevisionDone): void {
     this.count += 1;
+    if (events.length === 0) {
+      // The job dispatcher has undone all changes of the command. Readers would take a gap for damage.
+      const record = this.recordFor(revision, 0);
+      record.count(EVENT_BYTES);
+      record.append({ revision, note, index: 0, more: false, events });
+      return;
+    }
     let index = 0;
     for (let end = 1; end <= events.length; end += 1) {
       const record = this.recordFor(revision, index);

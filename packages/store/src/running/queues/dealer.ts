@@ -1,29 +1,42 @@
 /**
- * Hands jobs to workers. After the changes of a revision that touch a queue, it adds what follows from them, so that all
- * of it is one revision (JOBS.md).
+ * The job dispatcher. After the changes of a revision that touch a queue, it adds what follows from them, so that all of
+ * it is one revision (JOBS.md).
  *
  * Rule: a job goes to a worker that is there and has room, in the order of the queue, and is in one place only.
  * Rule: nothing is read but keys and the batch, and a revision has a bounded number of moves. The leader sees what is left
  *   over, and proposes to go on.
  */
-import { journalDigits, LEVEL, type ScheduleTime, type TxnOperation } from '@kvd/protocol';
+import { JOB_ATTEMPTS, journalDigits, LEVEL } from '@kvd/protocol';
 import type { Moment } from '@kvd/replica';
 import { type JournalTable, NewNumbers } from '../apply/journals.js';
 import type { KeySpace } from '../apply/key-space.js';
 import type { Taker } from '../apply/table.js';
 import type { Change } from '../state/kv-record.js';
 import { mayBegin, withBegun } from './begin-limit.js';
+import { afterCrash } from './crashes.js';
 import { Draft } from './draft.js';
 import { freeOrder } from './free-order.js';
-import { triesIn } from './job-changes.js';
-import type { QueueIndex } from './queue-index.js';
-import { prefixOf, queueKeyOf, type QueueTable } from './queue-table.js';
-import { operationsOfTimes } from './schedules.js';
+import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
+import { prefixOf, queueKeyOf } from './queue-keys.js';
+import type { QueueTable } from './queue-table.js';
+import { parseAttempts } from './records.js';
+import type { Worker } from './worker-pool.js';
 
 /** How many jobs a revision moves at most, besides those that its commands name. */
 export const MOVES_MAX = 1_024;
-/** Makes numbers for jobs whose place somebody has taken. */
+/** A larger job is not read when its worker is lost, because that worker may have had a thousand of them. */
+const READ_JOB_BYTES_MAX = 64 * 1024;
+/** Makes numbers for jobs whose position is taken. */
 const STATE: Taker = { owner: '', isReplica: true, level: LEVEL };
+
+/** The keys `job/ID` that now belong to new jobs, each with the key under which its new job waits. */
+export type ReplacedJobs = ReadonlyMap<string, string>;
+
+export interface Settlement {
+  /** Queues whose timers have fired. */
+  readonly due?: readonly QueueIndex[];
+  readonly replaced?: ReplacedJobs | undefined;
+}
 
 export class Dealer {
   private movesLeft = 0;
@@ -35,11 +48,14 @@ export class Dealer {
   ) {}
 
   /** The changes, with all that follows from them. They are noted in the table, so they have to be committed. */
-  settle(changes: readonly Change[], moment: Moment, due: readonly QueueIndex[] = []): readonly Change[] {
+  settle(changes: readonly Change[], moment: Moment, { due = [], replaced }: Settlement): readonly Change[] {
     const draft = new Draft(this.space, this.table, changes);
-    this.movesLeft = MOVES_MAX;
+    for (const [job, waiting] of replaced ?? []) this.forget(draft, job, waiting);
     for (const { key, after } of changes) if (after === null) this.forget(draft, key);
+    this.movesLeft = MOVES_MAX;
     for (const queue of due) this.bringDue(draft, queue, moment);
+    // Workers must not stay idle while very many jobs fall due.
+    if (this.table.isStrict) this.movesLeft = MOVES_MAX;
     for (const queue of new Set([...draft.queues, ...due])) {
       this.takeBack(draft, queue);
       this.deal(draft, queue, moment);
@@ -47,70 +63,116 @@ export class Dealer {
     return draft.list;
   }
 
-  /** What schedules do whose time has come. */
-  operationsOf(times: readonly ScheduleTime[], wallMs: number): readonly TxnOperation[] {
-    return operationsOfTimes(times, { table: this.table, space: this.space, wallMs });
+  /** How many stored steps settle() would delete together with their jobs. */
+  deletedSteps(changes: readonly Change[], replaced: ReplacedJobs | undefined): number {
+    let steps = 0;
+    for (const { key, after } of changes) {
+      const found = after === null || replaced?.has(key) === true ? queueKeyOf(key) : null;
+      if (found?.kind === 'job') steps += this.table.get(found.queue)?.extras.of(found.rest).steps?.size ?? 0;
+    }
+    return steps;
   }
 
-  /** A job was deleted: what is kept for it goes, too. If it runs, its worker is told. */
-  private forget(draft: Draft, key: string): void {
+  /** A job was deleted or replaced: its other keys go, too, except for `kept`. If it runs, its worker is notified. */
+  private forget(draft: Draft, key: string, kept?: string): void {
     const found = queueKeyOf(key);
     if (found?.kind !== 'job') return;
     const { queue: name, rest: id } = found;
     const queue = this.table.get(name);
     if (queue === undefined) return;
+    const prefix = prefixOf(name);
     const worker = queue.workerOf(id);
-    for (const each of queue.keysOf(id)) draft.delete(prefixOf(name) + each);
-    if (worker !== undefined) draft.touch(`${prefixOf(name)}worker/${worker}`);
+    for (const each of queue.keysOf(id)) if (prefix + each !== kept) draft.delete(prefix + each);
+    if (worker === undefined || (this.table.isStrict && queue.workers.get(worker)?.isThere !== true)) return;
+    draft.touch(`${prefix}worker/${worker}`);
   }
 
-  /** Jobs whose time has come may begin, and those that were kept for long enough go. */
+  /** Delayed jobs whose time has come may begin, and finished jobs that were kept for long enough go. */
   private bringDue(draft: Draft, queue: QueueIndex, { wallMs }: Moment): void {
     const { name, lists } = queue;
     const end = journalDigits(wallMs + 1);
     for (let next = lists.delayed.first; next !== undefined && next < end; next = lists.delayed.first) {
       if (!this.mayMove()) return;
-      const [place, id] = parted(next);
-      draft.delete(`${prefixOf(name)}later/${place}`);
-      this.wait(draft, queue, id, place.slice(end.length + 1));
+      const [position, id] = splitEntry(next);
+      draft.delete(`${prefixOf(name)}later/${position}`);
+      this.wait(draft, queue, id, position.slice(TIME_DIGITS + 1));
     }
     for (let next = lists.done.first; next !== undefined && next < end; next = lists.done.first) {
       if (!this.mayMove()) return;
-      const job = `${prefixOf(name)}job/${parted(next)[1]}`;
+      const [, id] = splitEntry(next);
+      const job = `${prefixOf(name)}job/${id}`;
+      this.movesLeft -= queue.extras.of(id).steps?.size ?? 0;
       draft.delete(job);
       this.forget(draft, job);
     }
   }
 
-  /** Jobs of workers that are gone wait again. The attempt counts. */
+  /** The jobs of workers that are gone wait again. */
   private takeBack(draft: Draft, queue: QueueIndex): void {
-    const prefix = prefixOf(queue.name);
-    for (let name = queue.gone.first; name !== undefined; name = queue.gone.first) {
-      const ids = [...(queue.workers.get(name)?.jobs.keys() ?? [])].sort();
+    const { workers } = queue;
+    for (let name = workers.gone.first; name !== undefined; name = workers.gone.first) {
+      const worker = workers.get(name) as Worker;
+      const ids = [...worker.jobs.keys()].sort();
+      if (this.table.isStrict) {
+        if (!this.mayMove()) return;
+        // All at once: whether a job ran alone can be seen only while the others are still there.
+        this.takeBackTogether(draft, queue, name, ids.slice(0, MOVES_MAX));
+        continue;
+      }
       for (const id of ids) {
         if (!this.mayMove()) return;
-        const order = queue.placeOf(id)?.order ?? '';
-        const tries = `${prefix}tries/${id}`;
-        draft.delete(`${prefix}running/${id}`);
-        draft.put(tries, String(triesIn(draft.valueOf(tries)) + 1));
-        this.wait(draft, queue, id, order);
+        this.requeue(draft, queue, id, true);
       }
     }
   }
 
+  /** Only an attempt whose handler had started counts. */
+  private takeBackTogether(draft: Draft, queue: QueueIndex, name: string, ids: readonly string[]): void {
+    const prefix = prefixOf(queue.name);
+    const { jobs, startedThrough, isOffline } = queue.workers.get(name) as Worker;
+    const started = new Set(ids.filter((id) => (jobs.get(id) as number) <= (startedThrough ?? Infinity)));
+    for (const id of ids) {
+      if (started.has(id)) this.recordCrash(draft, queue, id, started.size > 1);
+      this.requeue(draft, queue, id, started.has(id));
+    }
+    this.movesLeft -= ids.length;
+    if (jobs.size > 0) return;
+    if (isOffline) draft.delete(`${prefix}offline/${name}`);
+    if (startedThrough !== null) draft.delete(`${prefix}started/${name}`);
+  }
+
+  private recordCrash(draft: Draft, queue: QueueIndex, id: string, isShared: boolean): void {
+    const prefix = prefixOf(queue.name);
+    const { tries, crashes } = queue.extras.of(id);
+    const job = draft.valueOf(`${prefix}job/${id}`, READ_JOB_BYTES_MAX);
+    const attempts = job === null ? JOB_ATTEMPTS : parseAttempts(job);
+    const record = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
+    draft.put(`${prefix}crashes/${id}`, JSON.stringify(record));
+  }
+
+  /** Moves a running job back to its position in the queue. */
+  private requeue(draft: Draft, queue: QueueIndex, id: string, isCounted: boolean): void {
+    const prefix = prefixOf(queue.name);
+    const order = queue.locationOf(id)?.order ?? '';
+    const tries = queue.extras.of(id).tries ?? 0;
+    draft.delete(`${prefix}running/${id}`);
+    if (isCounted) draft.put(`${prefix}tries/${id}`, String(tries + 1));
+    this.wait(draft, queue, id, order);
+  }
+
   private deal(draft: Draft, queue: QueueIndex, { clusterMs, wallMs }: Moment): void {
-    const { name, free, limit, lists } = queue;
-    if (queue.isPaused) return;
+    const { name, limit } = queue;
+    if (queue.nextAssignment === undefined) return;
     const prefix = prefixOf(name);
     const most = mayBegin(limit, queue.begun, clusterMs);
     let given = 0;
     while (given < most) {
-      const [worker, next] = [free.first?.slice(4), lists.waiting.first];
-      if (worker === undefined || next === undefined || !this.mayMove()) break;
-      const [order, id] = parted(next);
+      const next = queue.nextAssignment;
+      if (next === undefined || !this.mayMove()) break;
+      const { id, order, worker } = next;
       draft.delete(`${prefix}ready/${order}`);
-      // Somebody has written this place by hand: the job is gone, or somewhere else, too.
-      if (queue.placeOf(id) !== undefined || !draft.has(`${prefix}job/${id}`)) continue;
+      // This key was written by hand: the job is gone, or somewhere else, too.
+      if (queue.locationOf(id) !== undefined || !draft.has(`${prefix}job/${id}`)) continue;
       const place = Number(order.slice(-16));
       const rank = order.length > 16 ? { order } : {};
       draft.put(`${prefix}running/${id}`, JSON.stringify({ worker, place, ...rank, startMs: wallMs }));
@@ -120,7 +182,7 @@ export class Dealer {
       draft.put(`${prefix}begun`, JSON.stringify(withBegun(limit, queue.begun, clusterMs, given)));
   }
 
-  /** The job waits in its old place, or behind all others if another one has that. */
+  /** The job waits at its old position, or behind all others if another one has that. */
   private wait(draft: Draft, queue: QueueIndex, id: string, order: string): void {
     const numbers = new NewNumbers(this.journals, STATE);
     const free = freeOrder(queue, order, numbers);
@@ -133,10 +195,4 @@ export class Dealer {
     this.movesLeft -= 1;
     return this.movesLeft >= 0;
   }
-}
-
-/** The two parts of a text in an index. */
-function parted(text: string): readonly [place: string, id: string] {
-  const at = text.indexOf(' ');
-  return [text.slice(0, at), text.slice(at + 1)];
 }

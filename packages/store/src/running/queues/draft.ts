@@ -1,7 +1,14 @@
 /** The changes of a revision that is in the making, as far as queues add to them. */
-import { keyBytes } from '../../bytes/bytes.js';
+import { keyBytes, keyText } from '../../bytes/bytes.js';
 import type { KeySpace } from '../apply/key-space.js';
-import { type Change, accountOf, leaseOf, valueOf } from '../state/kv-record.js';
+import {
+  type Change,
+  accountOf,
+  type KvRecord,
+  leaseOf,
+  valueLengthOf,
+  valueOf,
+} from '../state/kv-record.js';
 import type { QueueIndex } from './queue-index.js';
 import type { QueueTable } from './queue-table.js';
 
@@ -22,11 +29,12 @@ export class Draft {
     return [...this.changes.values()];
   }
 
-  /** The value that the key has after these changes; null: it is absent. */
-  valueOf(key: string): Uint8Array | null {
+  /** The value that the key has after these changes. Null: it is absent, or larger than `bytesMax`. */
+  valueOf(key: string, bytesMax: number): Uint8Array | null {
     const change = this.changes.get(key);
-    const record = change === undefined ? this.space.lookup(key) : change.after;
-    return record === null ? null : valueOf(record);
+    const stored = change === undefined ? this.space.lend(key) : change.after;
+    if (stored === null || valueLengthOf(stored) > bytesMax) return null;
+    return valueOf(change?.after ?? (this.space.lookup(key) as KvRecord));
   }
 
   has(key: string): boolean {
@@ -49,6 +57,8 @@ export class Draft {
 
   /** Changes nothing but the numbers of a key, so that watchers look at it again. */
   touch(key: string): void {
+    // A name that comes from JSON may have characters that are no bytes. On disk it would stand for another key.
+    if (keyText(keyBytes(key)) !== key) return;
     const change = this.changes.get(key);
     const record = change === undefined ? this.space.lookup(key) : change.after;
     if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));

@@ -5,7 +5,7 @@
 import { journalDigits } from '@kvd/protocol';
 import type { NewNumbers } from '../apply/journals.js';
 import type { QueueIndex } from './queue-index.js';
-import { prefixOf } from './queue-table.js';
+import { prefixOf } from './queue-keys.js';
 
 const DIGITS = journalDigits(0).length;
 

@@ -1,7 +1,7 @@
 /** What the operations of transactions do to the keys of a job (JOBS.md, "Keys"). Pure. */
-import { type Enqueue, jobPlace, type MoveJob } from '@kvd/protocol';
-import { asText } from './queue-table.js';
-import { type Place, wholeIn } from './queue-index.js';
+import { type Enqueue, jobPlace, type MoveJob, STRICT_QUEUES_LEVEL } from '@kvd/protocol';
+import type { JobLocation } from './queue-index.js';
+import { asText } from './queue-keys.js';
 
 /** A result is known for so long at least, also where the id is free at once. */
 const RESULT_MS = 60_000;
@@ -19,27 +19,36 @@ export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: numb
   return JSON.stringify(fields).slice(1, -1);
 }
 
-/** A key behind the prefix of the queue, and its value from now on. 'tried': one more than it has. */
-type KeyChange = readonly [key: string, value: Uint8Array | null | 'tried'];
+/** A key behind the prefix of the queue, and its value from now on. */
+type KeyChange = readonly [key: string, value: Uint8Array | null];
 
-/** @param place where the job is, with the order that it gets if it waits again */
+/** Where the job is, with the order that it gets if it waits again. */
+export interface MovedJob extends JobLocation {
+  /** Its attempts that have ended so far. */
+  readonly tries: number;
+  readonly wallMs: number;
+  /** Does the slot have STRICT_QUEUES_LEVEL? */
+  readonly isStrict: boolean;
+}
+
 export function changesOfMove(
   { to, delayMs, keepMs, value, id: name }: MoveJob,
-  { key, state, order, startMs, wallMs }: Place & { readonly wallMs: number },
+  { key, state, order, startMs, tries, wallMs, isStrict }: MovedJob,
 ): readonly KeyChange[] {
   const id = asText(name);
   const left: KeyChange = [key, null];
   const waits = (dueMs: number): KeyChange => [jobPlace(order, dueMs), Buffer.from(name)];
+  const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
   switch (to) {
-    case 'waiting':
-      return state === 'failed' ? [left, [`tries/${id}`, null], waits(0)] : [left, waits(0)];
+    case 'waiting': {
+      const counts = isStrict ? ['tries', 'crashes'] : ['tries'];
+      const reset = state === 'failed' ? counts.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
+      const next = waits(isStrict ? dueMs : 0);
+      // A delayed job may be delayed again to the same time.
+      return next[0] === key ? [next] : [left, ...reset, next];
+    }
     case 'delayed':
-      return [
-        left,
-        [`tries/${id}`, 'tried'],
-        [`error/${id}`, value],
-        waits(delayMs === 0 ? 0 : wallMs + delayMs),
-      ];
+      return [left, [`tries/${id}`, Buffer.from(String(tries + 1))], [`error/${id}`, value], waits(dueMs)];
     case 'failed': {
       const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
       const rest = `,${JSON.stringify({ failedMs: wallMs, ...place, startMs }).slice(1)}`;
@@ -58,11 +67,9 @@ export function changesOfMove(
 }
 
 const OF_WORK = /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
+const OF_WORK_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started)\//;
 
 /** Is it a key that workers write while they do jobs? */
-export const isOfWork = (key: string): boolean => OF_WORK.test(key);
-
-/** How many attempts have ended without finishing the job. */
-export function triesIn(value: Uint8Array | null): number {
-  return wholeIn(Number(value === null ? 0 : Buffer.from(value).toString())) ?? 0;
+export function isOfWork(key: string, level: number): boolean {
+  return OF_WORK.test(key) || (level >= STRICT_QUEUES_LEVEL && OF_WORK_WHEN_STRICT.test(key));
 }

@@ -1,139 +1,168 @@
-/** Answers requests for jobs from the keys and the table of queues. */
+/**
+ * Answers requests for jobs from the keys and the table of queues.
+ *
+ * Rule: whatever the keys hold, a page can be encoded and fits into one message.
+ */
 import {
   JOB_PAGE_MAX,
+  JOB_ROOM_MAX,
   type JobsPage,
   type JobsRequest,
-  journalDigits,
+  jsonMembers,
   PAGE_BYTES_MAX,
   type StoredJob,
+  VALUE_BYTES_MAX,
   WORKER_GONE,
 } from '@kvd/protocol';
 import { asBuffer } from '../../bytes/bytes.js';
 import type { StateModel } from '../apply/model.js';
 import { valueOf } from '../state/kv-record.js';
-import { triesIn } from './job-changes.js';
-import { jsonIn, type Place, type QueueIndex, wholeIn, type Worker } from './queue-index.js';
-import { asName, asText, prefixOf } from './queue-table.js';
+import { notesForWorker } from './job-notes.js';
+import { type JobLocation, type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
+import { asName, asText, isId, prefixOf } from './queue-keys.js';
+import { fieldsIn, wholeIn } from './records.js';
+import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
 const RESULT = ',"result":';
+/** One job by itself may have two values of the largest size. That leaves room in a message for the rest. */
+const JOB_BYTES_MAX = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
 /** Null: the request waits for a job that is not there yet. */
 export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | null {
   const { of, name, after, limit } = request;
   const queue = model.queues.get(asText(request.queue));
-  const reader = new Reader(model, queue);
+  const reader = queue === undefined ? null : new JobReader(model, queue);
   const page = (jobs: readonly StoredJob[], next: string | null = null): JobsPage => {
     return { type: 'jobs', jobs, next, revision: model.revision };
   };
   if (of === 'worker') {
     const worker = queue?.workers.get(asText(name));
-    if (worker?.isThere) return ofWorker(worker, after, reader, page);
+    if (reader !== null && worker?.isThere === true) {
+      const isTouched = worker.touched > after;
+      const jobs = jobsOfWorker(worker, after, isTouched, reader);
+      return jobs.length === 0 && !isTouched ? null : page(jobs, isTouched ? null : '');
+    }
     // A replica that is behind may not have its key yet.
     return after > 0 && model.revision > after ? page([], WORKER_GONE) : null;
   }
   if (of === 'one') {
-    const job = reader.read(asText(name));
+    const job = reader?.read(asText(name), 'with steps') ?? null;
     const isOver = job === null || job.endMs > 0;
     return isOver || after === 0 ? page(job === null ? [] : [job]) : null;
   }
   const jobs: StoredJob[] = [];
   const most = Math.min(limit || JOB_PAGE_MAX, JOB_PAGE_MAX);
-  for (const text of queue?.lists[of].from(asText(name)) ?? []) {
-    if (jobs.length === most || reader.isFull) return page(jobs, asName(text));
-    const job = reader.read(text.slice(text.indexOf(' ') + 1));
-    if (job !== null) jobs.push(job);
+  let bytes = 0;
+  for (const entry of queue?.lists[of].from(asText(name)) ?? []) {
+    const job = reader?.read(splitEntry(entry)[1], 'without steps') ?? null;
+    if (job === null) continue;
+    bytes += bytesOf(job);
+    if (jobs.length === most || (jobs.length > 0 && bytes > PAGE_BYTES_MAX)) return page(jobs, asName(entry));
+    jobs.push(job);
   }
   return page(jobs);
 }
 
-/** The jobs that a worker does not know yet. If it was touched, also the others, without what is in them. */
-function ofWorker(
-  worker: Worker,
-  after: number,
-  reader: Reader,
-  page: (jobs: readonly StoredJob[], next: string | null) => JobsPage,
-): JobsPage | null {
-  const isTouched = worker.touched > after;
-  const jobs = [...worker.jobs].filter(([, claim]) => isTouched || claim > after);
-  if (jobs.length === 0 && !isTouched) return null;
-  const told = jobs.flatMap(([id, claim]) => reader.read(id, claim > after) ?? []);
-  return page(told, isTouched ? null : '');
+/**
+ * The jobs that a worker does not know yet, in the order in which they were dispatched. If it was touched, also the
+ * others, without their contents. The worker asks for each job whose contents did not fit.
+ */
+function jobsOfWorker(worker: Worker, after: number, isTouched: boolean, reader: JobReader): StoredJob[] {
+  const claims = [...worker.jobs].filter(([, claim]) => isTouched || claim > after);
+  claims.sort(([a, claimOfA], [b, claimOfB]) => claimOfA - claimOfB || reader.compareOrder(a, b));
+  const jobs: StoredJob[] = [];
+  let bytes = 0;
+  for (const [id, claim] of claims.slice(0, JOB_ROOM_MAX)) {
+    const whole = claim > after && bytes <= PAGE_BYTES_MAX ? reader.read(id, 'with steps') : null;
+    bytes += whole === null ? 0 : bytesOf(whole);
+    const job = whole !== null && bytes <= PAGE_BYTES_MAX ? whole : reader.read(id, 'no contents');
+    if (job !== null) jobs.push(job);
+  }
+  return jobs;
 }
 
-class Reader {
-  private bytes = 0;
+function bytesOf({ record, notes, error, result }: StoredJob): number {
+  return record.length + notes.length + error.length + result.length;
+}
 
+type Contents = 'with steps' | 'without steps' | 'no contents';
+type Outcome = Pick<StoredJob, 'startMs' | 'endMs' | 'result' | 'error'>;
+
+class JobReader {
   constructor(
     private readonly model: StateModel,
-    private readonly queue: QueueIndex | undefined,
+    private readonly queue: QueueIndex,
   ) {}
 
-  get isFull(): boolean {
-    return this.bytes >= PAGE_BYTES_MAX;
+  compareOrder(a: string, b: string): number {
+    const orderOf = (id: string): string => this.queue.locationOf(id)?.order ?? '';
+    return orderOf(a) < orderOf(b) ? -1 : 1;
   }
 
-  /** Null: there is no such job. `isWhole`: with its data, if the page has room. */
-  read(id: string, isWhole = true): StoredJob | null {
+  /** Null: there is no such job. */
+  read(id: string, contents: Contents): StoredJob | null {
     const { queue } = this;
-    const place = queue?.placeOf(id);
-    if (queue === undefined || place === undefined) return null;
-    const [hasRoom, isOver] = [isWhole && !this.isFull, place.state === 'done' || place.state === 'failed'];
-    const valueIn = (key: string): Uint8Array => (hasRoom ? this.valueOf(queue, key) : EMPTY);
-    const keptIn = (kind: 'tries' | 'error' | 'notes'): Uint8Array =>
-      queue.has(kind, id) ? valueIn(`${kind}/${id}`) : EMPTY;
-    const tries = triesIn(keptIn('tries'));
-    const job = {
+    const location = queue.locationOf(id);
+    if (location === undefined || !isId(id)) return null;
+    const { state } = location;
+    const valueIn = (key: string): Uint8Array => (contents === 'no contents' ? EMPTY : this.valueOf(key));
+    const { tries, hasNotes } = queue.extras.of(id);
+    const storedNotes = (): Uint8Array => (hasNotes ? valueIn(`notes/${id}`) : EMPTY);
+    const hasBegun = state !== 'waiting' && state !== 'delayed';
+    const job: StoredJob = {
       id: asName(id),
-      state: place.state,
+      state,
       record: valueIn(`job/${id}`),
-      attempt: tries + (place.state === 'running' || isOver ? 1 : 0),
+      attempt: Math.min((tries ?? 0) + (hasBegun ? 1 : 0), Number.MAX_SAFE_INTEGER),
       claim: queue.claimOf(id),
-      error: keptIn('error'),
-      notes: keptIn('notes'),
-      ...this.times(place, isOver ? valueIn(place.key) : EMPTY),
+      notes:
+        contents === 'with steps' && state !== 'done' ? notesForWorker(queue, id, valueIn) : storedNotes(),
+      ...this.outcome(id, location, valueIn),
     };
-    this.bytes += job.record.length + job.notes.length + job.error.length + job.result.length;
-    return job;
+    if (bytesOf(job) <= JOB_BYTES_MAX) return job;
+    // What matters least is left out.
+    if (state === 'done') return { ...job, notes: EMPTY, error: EMPTY };
+    return state === 'failed' ? { ...job, notes: EMPTY } : { ...job, error: EMPTY };
   }
 
-  private times(
-    { state, key, startMs = 0 }: Place,
-    value: Uint8Array,
-  ): Pick<StoredJob, 'startMs' | 'endMs' | 'result'> & {
-    readonly error?: Uint8Array;
-  } {
-    const none = { startMs: 0, endMs: 0, result: EMPTY };
-    const ended = (start: unknown, end: unknown) => ({
-      startMs: wholeIn(start) ?? 0,
-      endMs: wholeIn(end) || 1,
-    });
+  private outcome(id: string, location: JobLocation, valueIn: (key: string) => Uint8Array): Outcome {
+    const { state, key, startMs = 0 } = location;
+    const hasError = state !== 'failed' && this.queue.extras.of(id).hasError;
+    const open = { startMs: 0, endMs: 0, result: EMPTY, error: hasError ? valueIn(`error/${id}`) : EMPTY };
+    const ended = (start: unknown, end: unknown): Outcome => {
+      return { ...open, startMs: wholeIn(start) ?? 0, endMs: wholeIn(end) || 1 };
+    };
     switch (state) {
       case 'waiting':
-        return none;
-      case 'delayed':
-        return {
-          ...none,
-          startMs: Number(key.slice('later/'.length, 'later/'.length + journalDigits(0).length)),
-        };
+        return open;
+      case 'delayed': {
+        const dueMs = Number(key.slice('later/'.length, 'later/'.length + TIME_DIGITS));
+        return { ...open, startMs: Math.min(dueMs, Number.MAX_SAFE_INTEGER) };
+      }
       case 'running':
-        return { ...none, startMs };
+        return { ...open, startMs };
       case 'failed': {
-        const { error = null, failedMs, startMs } = jsonIn(value);
-        return { ...none, ...ended(startMs, failedMs), error: Buffer.from(JSON.stringify(error)) };
+        const members = jsonMembers(asBuffer(valueIn(key)).toString());
+        const error = Buffer.from(members.get('error') ?? 'null');
+        const times = ended(Number(members.get('startMs')), Number(members.get('failedMs')));
+        // Bytes that are not UTF-8 grow when they are decoded.
+        return { ...times, error: error.length <= VALUE_BYTES_MAX ? error : EMPTY };
       }
       case 'done': {
-        const bytes = asBuffer(value);
+        const bytes = asBuffer(valueIn(key));
         const at = bytes.indexOf(RESULT);
-        const head = jsonIn(at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]));
+        const head = fieldsIn(at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]));
         const result = at < 0 ? EMPTY : bytes.subarray(at + RESULT.length, -1);
         return { ...ended(head['startMs'], head['endMs']), result };
       }
     }
   }
 
-  private valueOf({ name }: QueueIndex, key: string): Uint8Array {
-    const record = this.model.space.lookup(prefixOf(name) + key);
-    return record === null ? EMPTY : valueOf(record);
+  /** `key` is behind the prefix of the queue. Below STRICT_QUEUES_LEVEL, a schedule can add a job that is too large to send. */
+  private valueOf(key: string): Uint8Array {
+    const record = this.model.space.lookup(prefixOf(this.queue.name) + key);
+    const value = record === null ? EMPTY : valueOf(record);
+    return value.length <= VALUE_BYTES_MAX ? value : EMPTY;
   }
 }

@@ -5,7 +5,8 @@ import { forEachPair, type OrderedStore } from '../../database/ordered-store.js'
 import { checkRecord } from '../state/kv-record.js';
 import { generationPrefix, kvKey, stateKey, userKey } from '../state/state-records.js';
 import { completed } from '../state/values-apart.js';
-import { QUEUES, queueKeyOf, QueueTable } from './queue-table.js';
+import { QUEUES, queueKeyOf } from './queue-keys.js';
+import { QueueTable } from './queue-table.js';
 import { prefixEnd } from '@kvd/protocol';
 
 /** Errors: StoreError damaged, or the disk's. */

@@ -1,74 +1,64 @@
 /**
- * What the keys of one queue say, in memory.
+ * An in-memory index of the keys of one queue.
  *
- * Rule: this depends on the present keys alone, and not on the order in which they were written.
- * Why: a replica that has started again reads the keys, and must hand out jobs as the others do.
- *
- * Texts have one character a byte, as keys in memory do (bytes.ts). A text that a key of a job does not explain is left
- * alone: somebody wrote it by hand.
+ * Rule: it depends on the present keys alone, and not on the order in which they were written.
+ * Why: a replica that has restarted rebuilds it from the keys, and must dispatch jobs exactly as the others do.
  */
+import { type JobState, journalDigits, type QueueLimit } from '@kvd/protocol';
+import { keyText } from '../../bytes/bytes.js';
+import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../state/kv-record.js';
+import type { Begun } from './begin-limit.js';
+import { JobExtrasIndex } from './job-extras.js';
+import { stepIn } from './queue-keys.js';
 import {
-  type ClusterMs,
-  JOB_DELAY_MS_MAX,
-  JOB_ROOM_MAX,
-  type JobState,
-  journalDigits,
-  type QueueLimit,
-  type Timetable,
-} from '@kvd/protocol';
-import { asBuffer, keyText } from '../../bytes/bytes.js';
-import { type Begun, mayBegin } from './begin-limit.js';
+  type DoneRecord,
+  isWaitingPosition,
+  parseBegun,
+  parseCount,
+  parseCrashes,
+  parseDone,
+  parseFailed,
+  parseLimit,
+  parseRunning,
+  parseSchedule,
+  parseWorker,
+  type RunningRecord,
+  type ScheduleRecord,
+} from './records.js';
 import { SortedTexts } from './sorted-texts.js';
+import { WorkerPool } from './worker-pool.js';
 
 /** Where a job is. */
-export interface Place {
+export interface JobLocation {
   readonly state: JobState;
   /** The key behind the prefix of the queue. */
   readonly key: string;
-  /** Its place in the order of the queue; empty: that is not known. */
+  /** Its position in the order of the queue; empty: that is not known. */
   readonly order: string;
-  /** Of a job that runs: when the attempt began. Clients of 0.3.0 do not note it. */
+  /** Of a running job: when the attempt began. */
   readonly startMs?: number | undefined;
 }
 
-export interface Worker {
-  /** False: the key is gone, or belongs to no lease. */
-  isThere: boolean;
-  room: number;
-  /** `modRevision` of its key. It changes when the worker has lost a job. */
-  touched: number;
-  /** The claims by the ids of its jobs. */
-  readonly jobs: Map<string, number>;
-  /** Its text in `free`; empty: it has no room. */
-  free: string;
-}
-
-export interface Schedule {
-  readonly timetable: Timetable;
-  /** When it adds the next job; 0: nobody has worked that out yet; null: never. */
-  readonly nextMs: number | null;
-}
-
-interface Running extends Place {
+/** The job that is dispatched next, and the worker that gets it. */
+export interface Assignment {
+  readonly id: string;
+  readonly order: string;
   readonly worker: string;
 }
 
-interface DoneHead {
-  /** The job and its result are known until then. */
-  readonly untilMs: number;
-  /** From then on, another job may have the id. */
-  readonly freeMs: number;
+/** Digits of a time in a key or in an entry of a list. */
+export const TIME_DIGITS = journalDigits(0).length;
+/** Length of `later/TIME-`. */
+const LATER_LENGTH = 'later/'.length + TIME_DIGITS + 1;
+
+/** The two parts of an entry of a list: what it is sorted by, and the id. */
+export function splitEntry(entry: string): readonly [position: string, id: string] {
+  const at = entry.indexOf(' ');
+  return [entry.slice(0, at), entry.slice(at + 1)];
 }
 
-/** Keys that are kept for a job, and go with it. */
-const KEPT = ['tries', 'error', 'notes', 'done'] as const;
-/** Only the state writes this, so it always begins so. */
-const DONE = /^\{"untilMs":(\d{1,16}),"keepMs":(\d{1,16}),"endMs":(\d{1,16})/;
-const ORDER = /^(?:[+:]\d{6}-)?\d{16}$/;
-const LATER = /^\d{16}-(.*)$/;
-
 export class QueueIndex {
-  /** Texts `ORDER ID`, of `delayed` `TIME-ORDER ID`, and of `done` `UNTIL ID`. */
+  /** Entries `ORDER ID`; in `delayed` `TIME-ORDER ID`, and in `done` `UNTIL ID`. */
   readonly lists: Readonly<Record<JobState, SortedTexts>> = {
     waiting: new SortedTexts(),
     delayed: new SortedTexts(),
@@ -76,59 +66,57 @@ export class QueueIndex {
     failed: new SortedTexts(),
     done: new SortedTexts(),
   };
-  readonly workers = new Map<string, Worker>();
-  /** Workers with room: how many jobs they have in 4 digits, and the name. */
-  readonly free = new SortedTexts();
-  /** Workers that are gone, and have left jobs. */
-  readonly gone = new SortedTexts();
-  readonly schedules = new Map<string, Schedule>();
+  readonly extras = new JobExtrasIndex();
+  readonly workers = new WorkerPool((id) => this.isIsolated(id));
+  readonly schedules = new Map<string, ScheduleRecord>();
+  /** Entries `TIME ID` for the schedules that have a next run. */
+  readonly nextRuns = new SortedTexts();
   isPaused = false;
   limit: QueueLimit | null = null;
   begun: Begun = [];
-  private readonly running = new Map<string, Running>();
+  private readonly running = new Map<string, RunningRecord & JobLocation>();
   private readonly failed = new Map<string, string>();
-  private readonly doneHeads = new Map<string, DoneHead>();
-  /** The keys of `ready` and `later` by id. A job has one, unless somebody wrote others by hand. */
-  private readonly waiting = new Map<string, string | readonly string[]>();
-  private readonly kept = new Map<string, readonly string[]>();
+  private readonly done = new Map<string, DoneRecord>();
+  /** The keys of `ready` and `later` by id. A job has one, unless others were written by hand. */
+  private readonly waiting = new Map<string, string | SortedTexts>();
 
   constructor(readonly name: string) {}
 
   get isEmpty(): boolean {
-    const { lists, workers, schedules, kept, isPaused, limit, begun } = this;
-    if (isPaused || limit !== null || workers.size + schedules.size + kept.size + begun.length > 0)
+    const { lists, workers, schedules, extras, isPaused, limit, begun } = this;
+    if (isPaused || limit !== null || workers.size + schedules.size + extras.size + begun.length > 0)
       return false;
     return Object.values(lists).every(({ size }) => size === 0);
   }
 
-  /** True if something is to be done now or at a time. */
-  get isLively(): boolean {
-    const { lists, schedules, free, gone } = this;
-    if (lists.delayed.size + lists.done.size + schedules.size + gone.size > 0) return true;
-    return lists.waiting.size > 0 && free.size > 0;
+  /** An isolated job waits at the head of the queue until a worker is idle. The rate limit is not considered here. */
+  get nextAssignment(): Assignment | undefined {
+    const entry = this.lists.waiting.first;
+    const worker = this.workers.leastLoaded;
+    if (entry === undefined || worker === undefined || this.isPaused) return undefined;
+    const [order, id] = splitEntry(entry);
+    if (this.isIsolated(id) && this.workers.get(worker)?.jobs.size !== 0) return undefined;
+    return { id, order, worker };
   }
 
-  /** Is there something to do at this time that no change of keys will bring about? */
-  hasWork(clusterMs: ClusterMs, wallMs: number): boolean {
-    const { lists, free, gone, limit, begun, isPaused } = this;
-    const now = journalDigits(wallMs + 1);
-    if (gone.size > 0 || (lists.delayed.first ?? '~') < now || (lists.done.first ?? '~') < now) return true;
-    const mayDeal = lists.waiting.size > 0 && free.size > 0 && !isPaused;
-    return mayDeal && mayBegin(limit, begun, clusterMs) > 0;
+  /** Does the present or next attempt of the job have to run alone on its worker? */
+  isIsolated(id: string): boolean {
+    const { crashes, tries } = this.extras.of(id);
+    return crashes !== null && crashes.isolatedAttempt === (tries ?? 0) + 1;
   }
 
-  placeOf(id: string): Place | undefined {
+  locationOf(id: string): JobLocation | undefined {
     const running = this.running.get(id);
     if (running !== undefined) return running;
     const waits = this.waiting.get(id);
-    const key = typeof waits === 'object' ? waits[0] : waits;
+    const key = typeof waits === 'object' ? waits.first : waits;
     if (key !== undefined) {
       const state = key.startsWith('ready/') ? 'waiting' : 'delayed';
       return { state, key, order: key.slice(state === 'waiting' ? 'ready/'.length : LATER_LENGTH) };
     }
     const failed = this.failed.get(id);
     if (failed !== undefined) return { state: 'failed', key: `failed/${id}`, order: failed };
-    return this.doneHeads.has(id) ? { state: 'done', key: `done/${id}`, order: '' } : undefined;
+    return this.done.has(id) ? { state: 'done', key: `done/${id}`, order: '' } : undefined;
   }
 
   workerOf(id: string): string | undefined {
@@ -139,229 +127,159 @@ export class QueueIndex {
     return this.workers.get(this.running.get(id)?.worker ?? '')?.jobs.get(id) ?? 0;
   }
 
-  /** Does no job wait there? */
+  /** Does no job wait at this position? */
   isFree(order: string): boolean {
     return this.lists.waiting.firstWith(`${order} `) === undefined;
   }
 
   /** Is the job done, and its id free for another one? */
   isOver(id: string, wallMs: number): boolean {
-    return (this.doneHeads.get(id)?.freeMs ?? Number.POSITIVE_INFINITY) <= wallMs;
+    return (this.done.get(id)?.freeMs ?? Number.POSITIVE_INFINITY) <= wallMs;
   }
 
-  /** The keys besides `job`, behind the prefix, that are there because of the job. */
+  hasKeysOf(id: string): boolean {
+    return this.extras.has(id) || this.locationOf(id) !== undefined;
+  }
+
+  /** The keys besides `job`, behind the prefix, that exist because of the job. */
   keysOf(id: string): readonly string[] {
-    const { kept, waiting, running, failed } = this;
+    const waits = this.waiting.get(id) ?? [];
     return [
-      ...(kept.get(id) ?? []).map((kind) => `${kind}/${id}`),
-      ...asArray(waiting.get(id)),
-      ...(running.has(id) ? [`running/${id}`] : []),
-      ...(failed.has(id) ? [`failed/${id}`] : []),
+      ...this.extras.keysOf(id),
+      ...(waits instanceof SortedTexts ? waits.from('') : [waits].flat()),
+      ...(this.running.has(id) ? [`running/${id}`] : []),
+      ...(this.failed.has(id) ? [`failed/${id}`] : []),
     ];
   }
 
-  has(kind: (typeof KEPT)[number], id: string): boolean {
-    return this.kept.get(id)?.includes(kind) === true;
-  }
-
-  /**
-   * Notes what a key holds from now on; null: it is deleted. `kind` and `rest`: the key behind the prefix of the queue,
-   * around its first slash.
-   */
-  note(kind: string, rest: string, value: Uint8Array | null, { lease = 0, revision = 0 } = {}): void {
+  /** Indexes the new record of the key `KIND/REST`. Null: the key is deleted. */
+  note(kind: string, rest: string, record: KvRecord | null): void {
+    const exists = record !== null;
+    const parsed = <T>(parse: (value: Uint8Array) => T): T | null => (exists ? parse(valueOf(record)) : null);
     switch (kind) {
       case 'ready':
-        return this.noteWaiting('waiting', `ready/${rest}`, rest, ORDER.test(rest) ? value : null);
       case 'later':
-        return this.noteWaiting(
-          'delayed',
-          `later/${rest}`,
-          rest,
-          ORDER.test(LATER.exec(rest)?.[1] ?? '') ? value : null,
-        );
+        if (isWaitingPosition(kind, rest)) this.noteWaiting(kind, rest, parsed(keyText));
+        return;
       case 'running':
-        return this.noteRunning(rest, value, revision);
+        return this.noteRunning(rest, parsed(parseRunning), exists ? modRevisionOf(record) : 0);
       case 'failed':
-        return this.noteFailed(rest, value);
+        return this.noteFailed(rest, parsed(parseFailed));
       case 'done':
-        this.noteDone(rest, value);
-        return this.noteKept(kind, rest, value !== null);
-      case 'tries':
+        this.noteDone(rest, parsed(parseDone));
+        return this.extras.update(rest, { hasDone: exists });
       case 'error':
+        return this.extras.update(rest, { hasError: exists });
       case 'notes':
-        return this.noteKept(kind, rest, value !== null);
+        return this.extras.update(rest, { hasNotes: exists });
+      case 'tries':
+        this.extras.update(rest, { tries: parsed(parseCount) });
+        return this.onIsolationChanged(rest);
+      case 'crashes':
+        this.extras.update(rest, { crashes: parsed(parseCrashes) });
+        return this.onIsolationChanged(rest);
+      case 'step':
+        return this.noteStep(rest, exists ? valueOf(record).length : null);
       case 'worker':
-        return this.noteWorker(rest, lease === 0 ? null : value, revision);
+        return this.workers.update(rest, (worker) => {
+          worker.isThere = exists && leaseOf(record) !== 0;
+          worker.room = parsed(parseWorker) ?? 0;
+          worker.touched = exists ? modRevisionOf(record) : 0;
+        });
+      case 'started':
+        return this.workers.update(rest, (worker) => {
+          worker.startedThrough = parsed(parseCount);
+        });
+      case 'offline':
+        return this.workers.update(rest, (worker) => {
+          worker.isOffline = exists;
+        });
       case 'schedule':
-        return this.noteSchedule(rest, value);
+        return this.noteSchedule(rest, parsed(parseSchedule));
       case 'paused':
-        if (rest === '') this.isPaused = value !== null;
+        if (rest === '') this.isPaused = exists;
         return;
       case 'limit':
-        if (rest === '') this.limit = asLimit(jsonIn(value));
+        if (rest === '') this.limit = parsed(parseLimit);
         return;
       case 'begun':
-        if (rest === '') this.begun = asBegun(jsonIn(value));
+        if (rest === '') this.begun = parsed(parseBegun) ?? [];
     }
   }
 
-  private noteWaiting(state: JobState, key: string, place: string, value: Uint8Array | null): void {
-    const list = this.lists[state];
-    const before = list.firstWith(`${place} `);
+  private noteWaiting(kind: 'ready' | 'later', position: string, id: string | null): void {
+    const list = this.lists[kind === 'ready' ? 'waiting' : 'delayed'];
+    const key = `${kind}/${position}`;
+    const before = list.firstWith(`${position} `);
     if (before !== undefined) {
       list.delete(before);
-      const id = before.slice(place.length + 1);
-      const rest = asArray(this.waiting.get(id)).filter((each) => each !== key);
-      if (rest.length === 0) this.waiting.delete(id);
-      else this.waiting.set(id, rest);
+      this.removeWaitingKey(before.slice(position.length + 1), key);
     }
-    if (value === null) return;
-    const id = keyText(value);
-    list.add(`${place} ${id}`);
-    const others = this.waiting.get(id);
-    this.waiting.set(id, others === undefined ? key : [...asArray(others), key].sort());
+    if (id === null) return;
+    list.add(`${position} ${id}`);
+    this.addWaitingKey(id, key);
   }
 
-  private noteRunning(id: string, value: Uint8Array | null, revision: number): void {
+  private addWaitingKey(id: string, key: string): void {
+    const others = this.waiting.get(id);
+    if (typeof others === 'object') others.add(key);
+    else this.waiting.set(id, others === undefined ? key : SortedTexts.of(others, key));
+  }
+
+  private removeWaitingKey(id: string, key: string): void {
+    const keys = this.waiting.get(id);
+    if (typeof keys === 'object') keys.delete(key);
+    if (typeof keys !== 'object' || keys.size === 0) this.waiting.delete(id);
+  }
+
+  private noteRunning(id: string, record: RunningRecord | null, claim: number): void {
     const before = this.running.get(id);
     if (before !== undefined) {
       this.lists.running.delete(`${before.order} ${id}`);
       this.running.delete(id);
-      const worker = this.workers.get(before.worker);
-      worker?.jobs.delete(id);
-      if (worker !== undefined) this.settle(before.worker, worker);
+      this.workers.update(before.worker, ({ jobs }) => jobs.delete(id));
     }
-    const record = jsonIn(value);
-    const { worker: name, startMs } = record;
-    const order = orderIn(record);
-    if (typeof name !== 'string' || order === '') return;
-    this.running.set(id, {
-      state: 'running',
-      key: `running/${id}`,
-      order,
-      worker: name,
-      startMs: wholeIn(startMs),
-    });
+    if (record === null) return;
+    const { worker, order, startMs } = record;
+    this.running.set(id, { state: 'running', key: `running/${id}`, order, worker, startMs });
     this.lists.running.add(`${order} ${id}`);
-    const worker = this.workerNamed(name);
-    worker.jobs.set(id, revision);
-    this.settle(name, worker);
+    this.workers.update(worker, ({ jobs }) => jobs.set(id, claim));
   }
 
-  private noteFailed(id: string, value: Uint8Array | null): void {
+  private onIsolationChanged(id: string): void {
+    const worker = this.workerOf(id);
+    if (worker !== undefined) this.workers.update(worker, () => undefined);
+  }
+
+  private noteFailed(id: string, order: string | null): void {
     const before = this.failed.get(id);
     if (before !== undefined) this.lists.failed.delete(`${before} ${id}`);
     this.failed.delete(id);
-    if (value === null) return;
-    const order = orderIn(jsonIn(value)) || journalDigits(0);
+    if (order === null) return;
     this.failed.set(id, order);
     this.lists.failed.add(`${order} ${id}`);
   }
 
-  private noteDone(id: string, value: Uint8Array | null): void {
-    const before = this.doneHeads.get(id);
+  private noteDone(id: string, record: DoneRecord | null): void {
+    const before = this.done.get(id);
     if (before !== undefined) this.lists.done.delete(`${journalDigits(before.untilMs)} ${id}`);
-    this.doneHeads.delete(id);
-    const [, until, keep, end] =
-      DONE.exec(value === null ? '' : asBuffer(value).toString('latin1', 0, 96)) ?? [];
-    if (until === undefined) return;
-    const head = { untilMs: Number(until), freeMs: keep === '0' ? 0 : Number(end) + Number(keep) };
-    this.doneHeads.set(id, head);
-    this.lists.done.add(`${journalDigits(head.untilMs)} ${id}`);
+    this.done.delete(id);
+    if (record === null) return;
+    this.done.set(id, record);
+    this.lists.done.add(`${journalDigits(record.untilMs)} ${id}`);
   }
 
-  private noteKept(kind: string, id: string, isThere: boolean): void {
-    const others = (this.kept.get(id) ?? []).filter((each) => each !== kind);
-    if (isThere) others.push(kind);
-    if (others.length === 0) this.kept.delete(id);
-    else this.kept.set(id, others.sort());
+  private noteStep(rest: string, bytes: number | null): void {
+    const step = stepIn(rest);
+    if (step !== null) this.extras.updateStep(step.id, step.number, bytes);
   }
 
-  private noteWorker(name: string, value: Uint8Array | null, revision: number): void {
-    const worker = this.workerNamed(name);
-    const { room } = jsonIn(value);
-    worker.isThere = value !== null;
-    worker.room = Math.min(wholeIn(room) ?? 0, JOB_ROOM_MAX);
-    worker.touched = revision;
-    this.settle(name, worker);
-  }
-
-  private workerNamed(name: string): Worker {
-    const found = this.workers.get(name);
-    if (found !== undefined) return found;
-    const worker: Worker = { isThere: false, room: 0, touched: 0, jobs: new Map(), free: '' };
-    this.workers.set(name, worker);
-    return worker;
-  }
-
-  /** Brings `free` and `gone` up to date after a change of the worker. */
-  private settle(name: string, worker: Worker): void {
-    const { isThere, room, jobs } = worker;
-    const free = isThere && jobs.size < room ? `${String(jobs.size).padStart(4, '0')}${name}` : '';
-    if (free !== worker.free) {
-      if (worker.free !== '') this.free.delete(worker.free);
-      if (free !== '') this.free.add(free);
-      worker.free = free;
-    }
-    if (!isThere && jobs.size > 0) this.gone.add(name);
-    else this.gone.delete(name);
-    if (!isThere && jobs.size === 0) this.workers.delete(name);
-  }
-
-  private noteSchedule(id: string, value: Uint8Array | null): void {
-    const { cron, timeZone, everyMs, nextMs } = jsonIn(value);
+  private noteSchedule(id: string, record: ScheduleRecord | null): void {
+    const beforeMs = this.schedules.get(id)?.nextMs ?? null;
+    if (beforeMs !== null) this.nextRuns.delete(`${journalDigits(beforeMs)} ${id}`);
     this.schedules.delete(id);
-    const next = nextMs === null ? null : (wholeIn(nextMs) ?? 0);
-    const every = wholeIn(everyMs) ?? 0;
-    if (typeof cron === 'string')
-      this.schedules.set(id, {
-        timetable: { cron, ...(typeof timeZone === 'string' && { timeZone }) },
-        nextMs: next,
-      });
-    else if (every > 0 && every <= JOB_DELAY_MS_MAX)
-      this.schedules.set(id, { timetable: { everyMs: every }, nextMs: next });
+    if (record === null) return;
+    this.schedules.set(id, record);
+    if (record.nextMs !== null) this.nextRuns.add(`${journalDigits(record.nextMs)} ${id}`);
   }
-}
-
-/** Length of `later/TIME-`. */
-const LATER_LENGTH = 'later/'.length + journalDigits(0).length + 1;
-
-function asArray(texts: string | readonly string[] = []): readonly string[] {
-  return typeof texts === 'string' ? [texts] : texts;
-}
-
-/** The fields of a record. None if it is something else. */
-export function jsonIn(value: Uint8Array | null): Readonly<Record<string, unknown>> {
-  if (value === null || value.length === 0) return {};
-  try {
-    const json: unknown = JSON.parse(asBuffer(value).toString());
-    return typeof json === 'object' && json !== null ? (json as Readonly<Record<string, unknown>>) : {};
-  } catch {
-    return {};
-  }
-}
-
-/** A field of a record that is a whole number from 0. Undefined if it is something else. */
-export function wholeIn(field: unknown): number | undefined {
-  return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
-}
-
-/** Clients of 0.3.0 write the number alone. */
-function orderIn({ order, place }: Readonly<Record<string, unknown>>): string {
-  if (typeof order === 'string' && ORDER.test(order)) return order;
-  const number = wholeIn(place);
-  return number === undefined ? '' : journalDigits(number);
-}
-
-function asLimit(record: Readonly<Record<string, unknown>>): QueueLimit | null {
-  const [jobs, perMs] = [record['jobs'], record['perMs']].map(wholeIn);
-  return jobs && perMs ? { jobs, perMs } : null;
-}
-
-function asBegun(json: Readonly<Record<string, unknown>>): Begun {
-  const marks = Array.isArray(json) ? (json as readonly unknown[]) : [];
-  return marks.filter(
-    (mark): mark is [number, number] =>
-      Array.isArray(mark) && mark.length === 2 && mark.every((each) => Number.isSafeInteger(each)),
-  );
 }

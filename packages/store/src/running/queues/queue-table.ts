@@ -1,103 +1,77 @@
-/** All queues, as their keys describe them. The table is not written to the disk: load-queues.ts makes it of the keys. */
-import { op, scheduledJobId, TENDED_MAX } from '@kvd/protocol';
-import { type Moment, type QueuesToTend, waitsFor } from '@kvd/replica';
-import { asBuffer, keyBytes, keyText } from '../../bytes/bytes.js';
-import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../state/kv-record.js';
+/** The indexes of all queues. The table is not written to the disk: load-queues.ts builds it from the keys. */
+import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
+import { waitsFor } from '@kvd/replica';
 import type { Victims } from '../apply/victims.js';
+import { type KvRecord, valueOf } from '../state/kv-record.js';
 import { QueueIndex } from './queue-index.js';
-
-/** All queues are below this prefix. */
-export const QUEUES = 'kvd/queue/';
-/** The first text behind those with the prefix. */
-const QUEUES_END = 'kvd/queue0';
-
-export interface QueueKey {
-  readonly queue: string;
-  readonly kind: string;
-  readonly rest: string;
-}
-
-/** Null: it is no key of a queue. */
-export function queueKeyOf(key: string): QueueKey | null {
-  if (!key.startsWith(QUEUES)) return null;
-  const name = key.indexOf('/', QUEUES.length);
-  if (name < 0) return null;
-  const kind = key.indexOf('/', name + 1);
-  const end = kind < 0 ? key.length : kind;
-  return { queue: key.slice(QUEUES.length, name), kind: key.slice(name + 1, end), rest: key.slice(end + 1) };
-}
-
-/** The prefix of a queue's keys as text. `name` as text, too. */
-export function prefixOf(name: string): string {
-  return `${QUEUES}${name}/`;
-}
-
-type Lookup = (key: string) => KvRecord | null;
+import { asName, containsQueueKeys, prefixOf, type QueueKey, queueKeyOf } from './queue-keys.js';
+import { QueueTimers } from './queue-timers.js';
+import { isAlias, isMalformed, STRICT_KINDS } from './records.js';
 
 /** Changes of these keys end a job. */
 const ENDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
 
 export class QueueTable {
-  /** Queues for which there may be something to do without a change of their keys. */
-  readonly lively = new Set<QueueIndex>();
+  readonly timers = new QueueTimers();
   /** The workers that have got or lost jobs, and the jobs that may have ended (waitsFor). Null: nobody waits for any. */
   news: Set<string> | null = null;
+  /**
+   * True from STRICT_QUEUES_LEVEL on: malformed records are ignored, and STRICT_KINDS have their meaning. Below that,
+   * every key is indexed exactly as 0.4.0 does it, because replicas of both releases apply the same log.
+   */
+  isStrict = true;
+  /** The keys whose meaning depends on `isStrict`. Null once it is true for good: a cluster version never falls. */
+  private versioned: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
 
   get(name: string): QueueIndex | undefined {
     return this.queues.get(name);
   }
 
-  /** The record is whole. Returns the queue; null: it is no key of one. */
-  note(key: string, record: KvRecord | null): QueueIndex | null {
+  /** To be called before each slot is applied. Indexes the keys again whose meaning changes. */
+  enterLevel(level: number, lookup: (key: string) => KvRecord | null): void {
+    if (this.versioned === null) return;
+    const isStrict = level >= STRICT_QUEUES_LEVEL;
+    if (isStrict !== this.isStrict) {
+      const keys = [...new Set([...this.versioned].flatMap(withAliased))].sort();
+      for (const key of keys) this.note(key, null);
+      this.isStrict = isStrict;
+      for (const key of keys) {
+        const record = lookup(key);
+        if (record !== null) this.note(key, record);
+      }
+    }
+    if (isStrict) this.versioned = null;
+  }
+
+  /** Indexes the new record of a key, which must have its value. Returns the queue; null: the key belongs to none. */
+  note(key: string, given: KvRecord | null): QueueIndex | null {
     const found = queueKeyOf(key);
     if (found === null) return null;
     const { queue: name, kind, rest } = found;
-    const known = this.queues.get(name);
-    const queue = known ?? new QueueIndex(name);
-    if (record === null) queue.note(kind, rest, null);
-    else {
-      const facts = { lease: leaseOf(record), revision: modRevisionOf(record) };
-      // The job itself may be large, and says nothing that counts here.
-      if (kind !== 'job') queue.note(kind, rest, valueOf(record), facts);
-    }
+    const isBad = given !== null && kind !== 'job' && isMalformed(found, valueOf(given));
+    const isStrictKind = STRICT_KINDS.has(kind);
+    if (isBad || (isStrictKind && given !== null)) this.versioned?.add(key);
+    else this.versioned?.delete(key);
+    const isIgnored = this.isStrict ? isAlias(found) : isStrictKind;
+    const record = this.isStrict && isBad ? null : given;
+    const queue = this.queues.get(name) ?? new QueueIndex(name);
+    if (!isIgnored) queue.note(kind, rest, record);
     if (this.news !== null) this.tell(queue, found);
-    if (known === undefined) this.queues.set(name, queue);
     if (record === null && queue.isEmpty) this.queues.delete(name);
-    if (queue.isLively) this.lively.add(queue);
-    else this.lively.delete(queue);
+    else this.queues.set(name, queue);
+    this.timers.onChanged(queue);
     return queue;
   }
 
   /** Notes the deletion of very many keys. */
-  noteVictims({ keys }: Victims): void {
-    if ((keys.at(-1) ?? '') < QUEUES || (keys[0] ?? '') >= QUEUES_END) return;
-    for (const key of keys) this.note(key, null);
-  }
-
-  /** What the leader has to propose at this time. No more than a command can have. */
-  toTend({ clusterMs, wallMs }: Moment, lookup: Lookup): QueuesToTend {
-    const queues: string[] = [];
-    const schedules: QueuesToTend['schedules'][number][] = [];
-    for (const queue of this.lively) {
-      if (queues.length === TENDED_MAX || schedules.length === TENDED_MAX) break;
-      const name = asName(queue.name);
-      if (queue.hasWork(clusterMs, wallMs) && fitsCommand(queue.name, '') && !isOfEarlier(queue, lookup))
-        queues.push(name);
-      for (const [id, { timetable, nextMs }] of queue.schedules)
-        if (
-          nextMs !== null &&
-          nextMs <= wallMs &&
-          schedules.length < TENDED_MAX &&
-          fitsCommand(queue.name, id)
-        )
-          schedules.push({ queue: name, id: asName(id), atMs: nextMs, timetable });
-    }
-    return { queues, schedules };
+  noteVictims(victims: Victims): void {
+    if (containsQueueKeys(victims)) for (const key of victims.keys) this.note(key, null);
   }
 
   private tell(queue: QueueIndex, { kind, rest }: QueueKey): void {
-    const worker = kind === 'worker' ? rest : kind === 'running' ? queue.workerOf(rest) : undefined;
+    const isOfWorker = kind === 'worker' || kind === 'offline';
+    const worker = isOfWorker ? rest : kind === 'running' ? queue.workerOf(rest) : undefined;
     if (worker !== undefined)
       this.news?.add(waitsFor({ of: 'worker', queue: asName(queue.name), name: asName(worker) }));
     else if (ENDS.has(kind))
@@ -105,33 +79,10 @@ export class QueueTable {
   }
 }
 
-/**
- * Is all that time brings here a delayed job of release 0.3.0, for which no worker of today waits? Then it stays where that
- * release left it, so that an upgrade by itself changes no key.
- */
-function isOfEarlier({ name, lists, free, gone }: QueueIndex, lookup: Lookup): boolean {
-  const { first } = lists.delayed;
-  if (first === undefined || free.size + gone.size + lists.done.size > 0) return false;
-  const job = lookup(`${prefixOf(name)}job/${first.slice(first.indexOf(' ') + 1)}`);
-  return job !== null && /"backoffMs":\d+\}$/.test(asBuffer(valueOf(job).subarray(-32)).toString());
-}
-
-/** Can a command name this queue, and the jobs of this schedule? Keys that are put by hand may have any bytes. */
-function fitsCommand(queue: string, schedule: string): boolean {
-  try {
-    op.enqueue(asName(queue), null, { id: scheduledJobId(asName(schedule), 0) });
-    return [queue, schedule].every((text) => asText(asName(text)) === text);
-  } catch {
-    return false;
-  }
-}
-
-/** A name or an id as clients have it. */
-export function asName(text: string): string {
-  return keyBytes(text).toString();
-}
-
-/** A name or an id as the state has it in memory. */
-export function asText(name: string): string {
-  return keyText(Buffer.from(name));
+/** The key, and if it is an alias, also the key that shares its entry in the index. */
+function withAliased(key: string): readonly string[] {
+  const found = queueKeyOf(key) as QueueKey;
+  if (found.rest !== '') return [key];
+  const bare = prefixOf(found.queue) + found.kind;
+  return [bare, `${bare}/`];
 }

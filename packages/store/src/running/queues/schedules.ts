@@ -1,67 +1,82 @@
 /**
- * What schedules do when their time has come: each adds a job, once for each time, and gets its next time from the leader.
+ * What a schedule does when its time has come: it adds a job, once for each time, and gets its next time from the leader.
  *
  * Rule: a time counts only if the schedule still waits for it.
  * Why: two leaders may propose the same one.
  */
 import {
-  JOB_ATTEMPTS,
-  JOB_BACKOFF_MS,
+  canonicalJson,
+  type Enqueue,
+  JOB_DATA_BYTES_MAX,
+  joinJsonMembers,
+  jsonMembers,
   op,
   scheduledJobId,
   type ScheduleTime,
+  type SkipReason,
   type TxnOperation,
 } from '@kvd/protocol';
 import type { KeySpace } from '../apply/key-space.js';
-import { valueOf } from '../state/kv-record.js';
-import { jsonIn, type QueueIndex, wholeIn } from './queue-index.js';
-import { asText, prefixOf, type QueueTable } from './queue-table.js';
+import { accountOf, valueOf } from '../state/kv-record.js';
+import type { QueueIndex } from './queue-index.js';
+import { asText, prefixOf } from './queue-keys.js';
+import type { QueueTable } from './queue-table.js';
 
-interface Around {
-  readonly table: QueueTable;
-  readonly space: KeySpace;
-  readonly wallMs: number;
+/** One time of a schedule. */
+export interface ScheduledRun {
+  /** Null: only the next time is stored, because the schedule is new or its last job still waits in a paused queue. */
+  readonly job: Enqueue | null;
+  /** The accounts of the keys `schedule/ID` and `scheduled/ID`. */
+  readonly accounts: readonly [schedule: number, data: number];
+  /** The put that stores the next time. `skipped`: why the job was not added. */
+  advance(skipped?: SkipReason): TxnOperation;
 }
 
-export function operationsOfTimes(
-  times: readonly ScheduleTime[],
-  { table, space, wallMs }: Around,
-): readonly TxnOperation[] {
-  return times.flatMap(({ queue: name, id, atMs, nextMs }) => {
-    const queue = table.get(asText(name));
-    const known = queue?.schedules.get(asText(id));
-    if (queue === undefined || known?.nextMs !== atMs || atMs > wallMs) return [];
-    const valueIn = (kind: string): Uint8Array | null => {
-      const record = space.lookup(`${prefixOf(queue.name)}${kind}/${asText(id)}`);
-      return record === null ? null : valueOf(record);
-    };
-    const schedule = jsonIn(valueIn('schedule'));
-    const isRun = atMs > 0 && !isHeldUp(queue, id, wholeIn(schedule['lastMs']));
-    const next = { ...schedule, ...(isRun && { lastMs: atMs }), nextMs: nextMs === 0 ? null : nextMs };
-    const put = op.put(`kvd/queue/${name}/schedule/${id}`, JSON.stringify(next), { keepLease: true });
-    if (!isRun) return [put];
-    const data = valueIn('scheduled') ?? Buffer.from('null');
-    return [put, { ...jobOf(schedule), type: 'enqueue', queue: name, id: scheduledJobId(id, atMs), data }];
-  });
+/** Null: the schedule does not wait for this time. */
+export function runOf(
+  { queue: name, id, atMs, nextMs }: ScheduleTime,
+  table: QueueTable,
+  space: KeySpace,
+  wallMs: number,
+): ScheduledRun | null {
+  const queue = table.get(asText(name));
+  const schedule = queue?.schedules.get(asText(id));
+  if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
+  const record = space.lookup(`${prefixOf(queue.name)}schedule/${asText(id)}`);
+  const data = space.lookup(`${prefixOf(queue.name)}scheduled/${asText(id)}`);
+  const isRun = atMs > 0 && !isHeldUp(queue, id, schedule.lastMs);
+  const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs } = schedule.job;
+  const job: Enqueue = {
+    type: 'enqueue',
+    queue: name,
+    id: scheduledJobId(id, atMs),
+    data: data === null ? Buffer.from('null') : valueOf(data),
+    delayMs: 0,
+    attempts,
+    backoffMs,
+    terms: { priority, startMs: 0, attemptTimeoutMs, keepMs },
+  };
+  const advance = (skipped?: SkipReason): TxnOperation => {
+    const members = jsonMembers(record === null ? '' : valueOf(record).toString());
+    if (isRun && skipped === undefined) members.set('lastMs', String(atMs));
+    members.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
+    if (skipped !== undefined) members.set('skipped', JSON.stringify(skipped));
+    else if (isRun && table.isStrict) members.delete('skipped');
+    const text = joinJsonMembers(members);
+    // 0.4.0 parses the record and serializes it again, and replicas must store the same bytes.
+    const value = table.isStrict ? text : (canonicalJson(text) as string);
+    return op.put(`kvd/queue/${name}/schedule/${id}`, value, { keepLease: true });
+  };
+  const accounts = [record === null ? 0 : accountOf(record), data === null ? 0 : accountOf(data)] as const;
+  return { job: isRun ? job : null, accounts, advance };
+}
+
+/** Would the job's record exceed the limit of a value? Only data that was written by hand does. */
+export function isTooLarge({ data }: Enqueue): boolean {
+  return data.length > JOB_DATA_BYTES_MAX;
 }
 
 /** After a pause one run is wanted, and not all that were missed. */
 function isHeldUp(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
-  return queue.isPaused && queue.placeOf(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
-}
-
-function jobOf(schedule: Readonly<Record<string, unknown>>) {
-  const number = (name: string, otherwise = 0): number => {
-    const value = schedule[name];
-    return Number.isSafeInteger(value) ? (value as number) : otherwise;
-  };
-  const [priority, attemptTimeoutMs, keepMs] = ['priority', 'attemptTimeoutMs', 'keepMs'].map((name) =>
-    number(name),
-  ) as [number, number, number];
-  return {
-    delayMs: 0,
-    attempts: number('attempts', JOB_ATTEMPTS),
-    backoffMs: number('backoffMs', JOB_BACKOFF_MS),
-    terms: { priority, startMs: 0, attemptTimeoutMs, keepMs },
-  };
+  return queue.isPaused && queue.locationOf(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }

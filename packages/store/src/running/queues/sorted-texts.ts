@@ -8,6 +8,12 @@ export class SortedTexts {
   /** No list is empty. All texts of a list come before those of the next one. */
   private readonly lists: string[][] = [];
 
+  static of(...texts: readonly string[]): SortedTexts {
+    const sorted = new SortedTexts();
+    for (const text of texts) sorted.add(text);
+    return sorted;
+  }
+
   get first(): string | undefined {
     return this.lists[0]?.[0];
   }

@@ -32,6 +32,7 @@ import {
   type ScanRequest,
   type TokenId,
 } from '@kvd/protocol';
+import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import type {
   Done,
   HistoryBackQuery,
@@ -39,7 +40,9 @@ import type {
   HistoryQuery,
   LeaderBallot,
   Moment,
+  Presence,
   QueuesToTend,
+  ScheduleFilter,
   Rights,
   SnapshotInstaller,
   SnapshotReader,
@@ -69,6 +72,7 @@ import { NO_REVISION, revisionAt } from '../history/revision-at.js';
 import { scanState } from '../history/scan.js';
 import { jobsPage } from '../queues/jobs-page.js';
 import { loadQueues } from '../queues/load-queues.js';
+import { asText } from '../queues/queue-keys.js';
 import type { QueueTable } from '../queues/queue-table.js';
 import { textRangeOf } from './key-range.js';
 import { entryOf } from './kv-record.js';
@@ -289,8 +293,16 @@ export class KvState implements StateMachine {
     return news;
   }
 
-  queuesToTend(moment: Moment): QueuesToTend {
-    return this.model.queues.toTend(moment, (key) => this.model.space.lookup(key));
+  presenceOf(queue: string, worker: string): Presence {
+    const { queues } = this.model;
+    const found = queues.get(asText(queue))?.workers.get(asText(worker));
+    const hasMeaning = this.model.levelAt(this.model.appliedThrough + 1) >= STRICT_QUEUES_LEVEL;
+    if (!hasMeaning || found === undefined || !found.isThere || found.room === 0) return 'absent';
+    return found.isOffline ? 'offline' : 'online';
+  }
+
+  queuesToTend(moment: Moment, isWanted: ScheduleFilter = () => true): QueuesToTend {
+    return this.model.queues.timers.nextRound(moment, this.model.space, isWanted);
   }
 
   surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus> {

@@ -146,6 +146,10 @@ export class WitnessState implements StateMachine {
     return null;
   }
 
+  presenceOf(): 'absent' {
+    return 'absent';
+  }
+
   queuesToTend(): QueuesToTend {
     return { queues: [], schedules: [] };
   }

@@ -1,0 +1,20 @@
+/**
+ * Lets isolated jobs of this process run one at a time. The cluster gives such a job to an idle worker, but it cannot know
+ * that workers of several queues share a process, and would crash together.
+ */
+import { pause } from './persist.js';
+
+/** One isolated job may be waiting for the result of another one, so the wait must end. */
+const WAIT_MS_MAX = 60_000;
+
+let last: Promise<unknown> = Promise.resolve();
+
+/** The task also runs as soon as one of the signals fires, so it has to check them itself. */
+export function runIsolated<T>(task: () => Promise<T>, signals: AbortSignal[]): Promise<T> {
+  const before = last;
+  const isMyTurn = new AbortController();
+  void before.then(() => isMyTurn.abort());
+  const result = pause(WAIT_MS_MAX, AbortSignal.any([isMyTurn.signal, ...signals])).then(task);
+  last = Promise.allSettled([before, result]).then(() => undefined);
+  return result;
+}

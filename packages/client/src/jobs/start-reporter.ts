@@ -1,0 +1,75 @@
+/**
+ * Tells the cluster which jobs a worker has started, by the highest claim among them (docs/internals/JOBS.md).
+ *
+ * Rule: a handler starts only after its report is committed.
+ * Why: an attempt that the cluster does not know of is not counted when the worker is lost. A handler that crashes the
+ *   process at once would otherwise be retried for ever.
+ */
+import { journalDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
+import { compare, op } from '../txn.js';
+import type { Operations } from './operations.js';
+import { persist } from './persist.js';
+
+interface Report {
+  claim: number;
+  isSent: boolean;
+  readonly committed: Promise<void>;
+}
+
+export class StartReporter {
+  private latest: Report | undefined;
+  private hasKey = false;
+
+  constructor(
+    private readonly kv: Operations,
+    private readonly keys: QueueKeys,
+    private readonly worker: string,
+    /** Ends all retries. */
+    private readonly signal: AbortSignal,
+  ) {}
+
+  /** The operation that says "none so far". To be committed together with the worker's key. */
+  register(): TxnOperation {
+    this.hasKey = true;
+    return this.put(0);
+  }
+
+  /** Jobs that start in the same turn of the event loop share one write. @throws KvdError KVD_LOCK_LOST */
+  report(claim: number): Promise<void> {
+    const { latest } = this;
+    if (latest !== undefined && (claim <= latest.claim || !latest.isSent)) {
+      latest.claim = Math.max(latest.claim, claim);
+      return latest.committed;
+    }
+    const report: Report = {
+      claim,
+      isSent: false,
+      committed: Promise.resolve().then(() => this.send(report)),
+    };
+    this.latest = report;
+    return report.committed;
+  }
+
+  private async send(report: Report): Promise<void> {
+    report.isSent = true;
+    const { kv, keys, signal } = this;
+    const workerKey = keys.of('worker', this.worker);
+    // A report that is retried must not overwrite a later one.
+    const isHigher = compare.value(keys.of('started', this.worker), '<', journalDigits(report.claim));
+    const txn = kv
+      .txn()
+      .if(compare.exists(workerKey), ...(this.hasKey ? [isHigher] : []))
+      .then(this.put(report.claim))
+      .else(op.get(workerKey));
+    const { succeeded, results } = await persist(() => txn.commit({ signal }), signal);
+    this.hasKey = true;
+    const [worker] = results;
+    if (!succeeded && worker?.type === 'entry' && !worker.entry)
+      throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
+  }
+
+  /** The value has a fixed length, so a token that has used up its quota can still write it. */
+  private put(claim: number): TxnOperation {
+    return op.put(this.keys.of('started', this.worker), journalDigits(claim));
+  }
+}

@@ -1,0 +1,172 @@
+/**
+ * Reads JSON of any depth in linear time and without recursion. Apply and the readers of stored records use this instead
+ * of JSON.parse() and JSON.stringify(), whose depth limit depends on the JavaScript engine and its stack size. Pure.
+ */
+
+type Token = 'open' | 'close' | 'name' | 'scalar';
+/** `depth` is the number of arrays and objects around the token. */
+type Visitor = (token: Token, start: number, end: number, depth: number) => void;
+
+const NUMBER_OR_LITERAL = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y;
+const UNESCAPED = /[ !#-[\]-\uffff]*/y;
+const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
+const NO_MATCH = -1;
+
+/** Visits the tokens in order. Returns false if the text is not exactly one JSON value. */
+function scan(text: string, visit: Visitor): boolean {
+  const closers: string[] = [];
+  let at = skipWhitespace(text, 0);
+  for (;;) {
+    if (closers.at(-1) === '}') {
+      const end = endOfString(text, at);
+      if (end === NO_MATCH) return false;
+      visit('name', at, end, closers.length);
+      at = skipWhitespace(text, end);
+      if (text[at] !== ':') return false;
+      at = skipWhitespace(text, at + 1);
+    }
+    const first = text[at];
+    if (first === '{' || first === '[') {
+      visit('open', at, at + 1, closers.length);
+      closers.push(first === '{' ? '}' : ']');
+      at = skipWhitespace(text, at + 1);
+      if (text[at] !== closers.at(-1)) continue;
+    } else {
+      const end = first === '"' ? endOfString(text, at) : endOf(NUMBER_OR_LITERAL, text, at);
+      if (end === NO_MATCH) return false;
+      visit('scalar', at, end, closers.length);
+      at = skipWhitespace(text, end);
+    }
+    while (closers.length > 0 && text[at] === closers.at(-1)) {
+      closers.pop();
+      visit('close', at, at + 1, closers.length);
+      at = skipWhitespace(text, at + 1);
+    }
+    if (closers.length === 0) return at === text.length;
+    if (text[at] !== ',') return false;
+    at = skipWhitespace(text, at + 1);
+  }
+}
+
+function skipWhitespace(text: string, start: number): number {
+  let at = start;
+  while (text[at] === ' ' || text[at] === '\n' || text[at] === '\r' || text[at] === '\t') at += 1;
+  return at;
+}
+
+function endOf(pattern: RegExp, text: string, start: number): number {
+  pattern.lastIndex = start;
+  return pattern.test(text) ? pattern.lastIndex : NO_MATCH;
+}
+
+function endOfString(text: string, start: number): number {
+  if (text[start] !== '"') return NO_MATCH;
+  let at = start + 1;
+  while (at !== NO_MATCH) {
+    at = endOf(UNESCAPED, text, at);
+    if (text[at] === '"') return at + 1;
+    at = endOf(ESCAPE, text, at);
+  }
+  return NO_MATCH;
+}
+
+/** How deeply arrays and objects are nested: 0 for a scalar. Null if the text is not JSON. */
+export function jsonDepth(text: string): number | null {
+  let deepest = 0;
+  const isValid = scan(text, (token, _start, _end, depth) => {
+    if (token === 'open') deepest = Math.max(deepest, depth + 1);
+  });
+  return isValid ? deepest : null;
+}
+
+/** The members of a JSON object, each as the text that was written. Empty if the text is not a JSON object. */
+export function jsonMembers(text: string): Map<string, string> {
+  const members = new Map<string, string>();
+  if (text[skipWhitespace(text, 0)] !== '{') return members;
+  let name = '';
+  let opened = 0;
+  const isValid = scan(text, (token, start, end, depth) => {
+    if (depth !== 1) return;
+    if (token === 'name') name = JSON.parse(text.slice(start, end)) as string;
+    else if (token === 'open') opened = start;
+    else members.set(name, text.slice(token === 'close' ? opened : start, end));
+  });
+  return isValid ? members : new Map();
+}
+
+/** The inverse of jsonMembers(). Members whose text is undefined are left out. */
+export function joinJsonMembers(
+  members: Iterable<readonly [name: string, json: string | undefined]>,
+): string {
+  // Unlike join(), `+` does not copy its operands. That keeps deeply nested objects linear.
+  let text = '';
+  for (const [name, json] of members)
+    if (json !== undefined) text += `${text === '' ? '' : ','}${JSON.stringify(name)}:${json}`;
+  return `{${text}}`;
+}
+
+/** No record of kvd has a field below this depth. */
+const RECORD_DEPTH_MAX = 2;
+/** A text of this length is nested at most half as deep, which every engine can parse. */
+const SHORT_TEXT = 128;
+
+/**
+ * Parses a record of kvd. Arrays and objects below its fields' own items may come back empty. Undefined if the text is
+ * not JSON.
+ */
+export function parseRecordJson(text: string): unknown {
+  if (text.length <= SHORT_TEXT) {
+    try {
+      return JSON.parse(text);
+    } catch {
+      return undefined;
+    }
+  }
+  let shallow = '';
+  let copiedTo = 0;
+  const isValid = scan(text, (token, start, end, depth) => {
+    if (depth !== RECORD_DEPTH_MAX) return;
+    if (token === 'open') shallow += text.slice(copiedTo, end);
+    else if (token === 'close') copiedTo = start;
+  });
+  return isValid ? JSON.parse(shallow + text.slice(copiedTo)) : undefined;
+}
+
+/** An array or an object whose end has not been reached. An object keeps its members in JavaScript's order. */
+type Container =
+  | { readonly type: 'array'; items: string }
+  | { readonly type: 'object'; readonly members: Record<string, string>; name: string };
+
+/** What `JSON.stringify(JSON.parse(text))` returns, at any depth. Null if the text is not JSON. */
+export function canonicalJson(text: string): string | null {
+  const root: Container = { type: 'array', items: '' };
+  const open: Container[] = [root];
+  const add = (json: string): void => {
+    const parent = open.at(-1) as Container;
+    if (parent.type === 'object') parent.members[parent.name] = json;
+    else parent.items += parent.items === '' ? json : `,${json}`;
+  };
+  const isValid = scan(text, (token, start, end) => {
+    const current = open.at(-1) as Container;
+    switch (token) {
+      case 'open':
+        open.push(text[start] === '[' ? { type: 'array', items: '' } : emptyObject());
+        return;
+      case 'name':
+        if (current.type === 'object') current.name = JSON.parse(text.slice(start, end)) as string;
+        return;
+      case 'scalar':
+        return add(JSON.stringify(JSON.parse(text.slice(start, end))));
+      case 'close':
+        open.pop();
+        add(
+          current.type === 'array' ? `[${current.items}]` : joinJsonMembers(Object.entries(current.members)),
+        );
+    }
+  });
+  return isValid ? root.items : null;
+}
+
+function emptyObject(): Container {
+  return { type: 'object', members: Object.create(null) as Record<string, string>, name: '' };
+}

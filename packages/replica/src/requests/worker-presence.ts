@@ -1,0 +1,85 @@
+/**
+ * Tells the cluster when the connection of a job worker has closed, so that the worker gets no new jobs while its lease
+ * runs out, and when the worker is back. The state machine dispatches nothing to a worker that has a key `offline`.
+ *
+ * Rule: a replica at which a worker's long poll waits removes that key whenever it sees it.
+ * Why: the replica that the worker has left may notice the closed connection only after the worker has reconnected.
+ * Why safe: the key affects only which worker gets a job. Jobs are taken from a worker only when its lease ends.
+ */
+import {
+  encodeCommand,
+  errorIn,
+  type JobsRequest,
+  NO_ORIGIN,
+  op,
+  QueueKeys,
+  type Response,
+} from '@kvd/protocol';
+import type { ReplySink } from '../api.js';
+import type { StateMachine } from '../ports.js';
+
+type WorkerName = Pick<JobsRequest, 'queue' | 'name'>;
+
+interface TrackedWorker extends WorkerName {
+  /** The connection of its latest long poll. Null: that has closed. */
+  sink: ReplySink | null;
+  isInFlight: boolean;
+}
+
+export class WorkerPresence {
+  private readonly workers = new Map<string, TrackedWorker>();
+
+  constructor(
+    private readonly state: Pick<StateMachine, 'presenceOf'>,
+    /** Sends a command of the replica's own to the leader. */
+    private readonly send: (command: Uint8Array, done: (response: Response) => void) => void,
+  ) {}
+
+  /** Called whenever a worker's long poll is served. */
+  onPoll({ queue, name }: WorkerName, sink: ReplySink): void {
+    const id = `${queue}/${name}`;
+    const worker = this.workers.get(id) ?? { queue, name, sink, isInFlight: false };
+    worker.sink = sink;
+    this.workers.set(id, worker);
+    this.reconcile(id, worker);
+  }
+
+  onClosed(sink: ReplySink): void {
+    for (const [id, worker] of this.workers) {
+      if (worker.sink !== sink) continue;
+      worker.sink = null;
+      this.reconcile(id, worker);
+    }
+  }
+
+  /** Retries what has failed, and forgets workers that are gone. To be called now and then. */
+  sweep(): void {
+    for (const [id, worker] of this.workers) this.reconcile(id, worker);
+  }
+
+  private reconcile(id: string, worker: TrackedWorker): void {
+    if (worker.isInFlight) return;
+    const presence = this.state.presenceOf(worker.queue, worker.name);
+    const isConnected = worker.sink !== null;
+    if (presence === 'absent' || (presence === 'offline' && !isConnected)) this.workers.delete(id);
+    else if ((presence === 'online') !== isConnected) this.report(id, worker, isConnected);
+  }
+
+  private report(id: string, worker: TrackedWorker, isConnected: boolean): void {
+    const keys = new QueueKeys(worker.queue);
+    const offline = keys.of('offline', worker.name);
+    const command = encodeCommand({
+      type: 'txn',
+      origin: NO_ORIGIN,
+      compares: [{ key: Buffer.from(keys.of('worker', worker.name)), target: 'exists', exists: true }],
+      success: [isConnected ? op.delete(offline) : op.put(offline, '')],
+      failure: [],
+    });
+    worker.isInFlight = true;
+    this.send(command, (response) => {
+      worker.isInFlight = false;
+      // A closed connection is reported once. After that, only the replica that has the worker knows the truth.
+      if (!isConnected && worker.sink === null && errorIn(response) === null) this.workers.delete(id);
+    });
+  }
+}

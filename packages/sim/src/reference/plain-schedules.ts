@@ -1,0 +1,31 @@
+/** What a schedule does at one of its times, as JOBS.md has it. */
+import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
+import { recordIn, type Versions } from './versions.js';
+
+/** The put of the schedule's next time, and the job if it adds one. `skipped`: why it may not. */
+export function scheduleOperations(
+  versions: Versions,
+  { queue, id, atMs, nextMs }: ScheduleTime,
+  wallMs: number,
+  skipped?: SkipReason,
+): readonly TxnOperation[] {
+  const prefix = `kvd/queue/${queue}/`;
+  const key = `${prefix}schedule/${id}`;
+  const record = recordIn(versions.get(key)?.value);
+  if (versions.get(key) === null || (record['nextMs'] ?? 0) !== atMs || atMs > wallMs) return [];
+  const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');
+  const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
+  const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
+  const waiting = versions.keysIn({ from: `${prefix}ready/`, to: `${prefix}ready0` });
+  const isHeldUp =
+    versions.get(`${prefix}paused`) !== null && waiting.some((place) => versions.get(place)?.value === last);
+  const isRun = atMs > 0 && !isHeldUp && skipped === undefined;
+  const next = {
+    ...record,
+    ...(isRun && { lastMs: atMs }),
+    nextMs: nextMs === 0 ? null : nextMs,
+    ...((isRun || skipped !== undefined) && { skipped }),
+  };
+  const put = op.put(key, JSON.stringify(next), { keepLease: true });
+  return isRun ? [put, { ...job, data }] : [put];
+}

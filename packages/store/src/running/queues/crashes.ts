@@ -1,0 +1,35 @@
+/**
+ * Decides what the loss of a worker means for a job whose handler had started (JOBS.md, "Workers that crash"). Pure.
+ *
+ * Rule: a job fails by the loss of its worker only if it was the only job running there.
+ * Why: any of the worker's jobs may have crashed the process. So a shared loss is excused, and after repeated losses
+ *   the job is isolated: it runs alone. That ends, because an isolated attempt is never excused.
+ */
+import type { CrashRecord } from '@kvd/protocol';
+
+/** One loss is usually a deployment or a machine failure. Jobs are isolated from the second one on. */
+const LOSSES_BEFORE_ISOLATION = 2;
+
+export interface LostAttempt {
+  /** Its number, from 1. */
+  readonly attempt: number;
+  /** How many attempts the job is allowed. */
+  readonly attempts: number;
+  /** Had the worker started other jobs, too? */
+  readonly isShared: boolean;
+}
+
+export function afterCrash(
+  before: CrashRecord | null,
+  { attempt, attempts, isShared }: LostAttempt,
+): CrashRecord {
+  const count = (before?.count ?? 0) + 1;
+  const next = attempt + 1;
+  const isRepeated = count >= LOSSES_BEFORE_ISOLATION;
+  if (isShared) {
+    const excused = (before?.excused ?? 0) + 1;
+    return { count, excused, isolatedAttempt: isRepeated || next >= attempts ? next : 0 };
+  }
+  // The job was alone, so it is the likely cause of the earlier losses, too.
+  return { count, excused: 0, isolatedAttempt: isRepeated && next <= attempts ? next : 0 };
+}

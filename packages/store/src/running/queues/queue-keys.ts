@@ -1,0 +1,87 @@
+/**
+ * Splits and builds the keys below `kvd/queue/` (JOBS.md, "Keys"). Keys, queue names and job ids are held as text with one
+ * character for each byte (bytes.ts).
+ */
+import { JOB_ID_BYTES_MAX, JOURNAL_NAME_BYTES_MAX } from '@kvd/protocol';
+import { keyBytes, keyText } from '../../bytes/bytes.js';
+import type { Victims } from '../apply/victims.js';
+
+/** All queues are below this prefix. */
+export const QUEUES = 'kvd/queue/';
+
+/** The key `kvd/queue/QUEUE/KIND/REST`. */
+export interface QueueKey {
+  readonly queue: string;
+  readonly kind: string;
+  readonly rest: string;
+  /** Is the kind followed by a slash? */
+  readonly hasRest: boolean;
+}
+
+/** Null: it is no key of a queue. */
+export function queueKeyOf(key: string): QueueKey | null {
+  if (!key.startsWith(QUEUES)) return null;
+  const name = key.indexOf('/', QUEUES.length);
+  if (name < 0) return null;
+  const slash = key.indexOf('/', name + 1);
+  const end = slash < 0 ? key.length : slash;
+  return {
+    queue: key.slice(QUEUES.length, name),
+    kind: key.slice(name + 1, end),
+    rest: key.slice(end + 1),
+    hasRest: slash >= 0,
+  };
+}
+
+/** The prefix of a queue's keys. */
+export function prefixOf(name: string): string {
+  return `${QUEUES}${name}/`;
+}
+
+export function containsQueueKeys(deleted: Victims): boolean {
+  return deleted.keys[deleted.placeOf(QUEUES)]?.startsWith(QUEUES) === true;
+}
+
+/** A name or an id as clients have it. */
+export function asName(text: string): string {
+  return keyBytes(text).toString();
+}
+
+/** A name or an id as the state has it in memory. */
+export function asText(name: string): string {
+  return keyText(Buffer.from(name));
+}
+
+/** Could a command name this queue? Keys that are written by hand may have any bytes. */
+export function isQueueName(text: string): boolean {
+  return text.length <= JOURNAL_NAME_BYTES_MAX && isPrintable(text);
+}
+
+/** Could a command name this job, worker or schedule? */
+export function isId(text: string): boolean {
+  return text.length <= JOB_ID_BYTES_MAX && isPrintable(text);
+}
+
+/** The time that scheduledJobId() appends has this many characters. */
+const SCHEDULED_SUFFIX_LENGTH = '@2000-01-01T00:00:00.000Z'.length;
+
+/** Could a command name the jobs of this schedule? */
+export function isScheduleId(text: string): boolean {
+  return text.length + SCHEDULED_SUFFIX_LENGTH <= JOB_ID_BYTES_MAX && isPrintable(text);
+}
+
+/** Is it UTF-8, not empty, and free of control characters? */
+function isPrintable(text: string): boolean {
+  if (/^[ -~]+$/.test(text)) return true;
+  const name = asName(text);
+  return name !== '' && !/\p{Cc}/u.test(name) && asText(name) === text;
+}
+
+const STEP = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
+
+/** The inverse of stepKey(). `rest`: the key behind `step/`. Null: no step has this key. */
+export function stepIn(rest: string): { readonly id: string; readonly number: number } | null {
+  const [, escaped, digits] = STEP.exec(rest) ?? [];
+  if (escaped === undefined) return null;
+  return { id: escaped.replaceAll('%2F', '/').replaceAll('%25', '%'), number: Number(digits) };
+}

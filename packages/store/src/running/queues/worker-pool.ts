@@ -1,0 +1,86 @@
+/** The workers of one queue: which jobs each one has, which can take another one, and which are gone. */
+import { SortedTexts } from './sorted-texts.js';
+
+export interface Worker {
+  /** False: its key is gone, or belongs to no lease. */
+  isThere: boolean;
+  /** How many jobs it takes at a time. */
+  room: number;
+  /** `modRevision` of its key. It changes when the worker has lost a job. */
+  touched: number;
+  /** True: its connection has closed, and it has not come back. */
+  isOffline: boolean;
+  /** It has started the handlers of its jobs up to this claim. Null: it does not report that, so all count as started. */
+  startedThrough: number | null;
+  /** The claims by the ids of its jobs. */
+  readonly jobs: Map<string, number>;
+  /** Its entry in `available`; empty: it has none. */
+  entry: string;
+}
+
+/** Enough for JOB_ROOM_MAX. */
+const LOAD_DIGITS = 4;
+
+export class WorkerPool {
+  /** Workers that are gone, and have left jobs or keys behind. */
+  readonly gone = new SortedTexts();
+  /** Workers that can take a job, sorted by the number of their jobs, then by name. */
+  private readonly available = new SortedTexts();
+  private readonly workers = new Map<string, Worker>();
+
+  /** @param isIsolated does the job have to run alone on its worker? */
+  constructor(private readonly isIsolated: (id: string) => boolean) {}
+
+  get size(): number {
+    return this.workers.size;
+  }
+
+  get(name: string): Readonly<Worker> | undefined {
+    return this.workers.get(name);
+  }
+
+  values(): Iterable<Readonly<Worker>> {
+    return this.workers.values();
+  }
+
+  /** The name of the worker with the fewest jobs among those that can take one. */
+  get leastLoaded(): string | undefined {
+    return this.available.first?.slice(LOAD_DIGITS);
+  }
+
+  /** Changes a worker, and keeps `available` and `gone` up to date. */
+  update(name: string, change: (worker: Worker) => void): void {
+    const worker = this.workers.get(name) ?? this.add(name);
+    change(worker);
+    const { isThere, isOffline, startedThrough, jobs } = worker;
+    const entry = this.canTakeJob(worker) ? String(jobs.size).padStart(LOAD_DIGITS, '0') + name : '';
+    if (entry !== worker.entry) {
+      if (worker.entry !== '') this.available.delete(worker.entry);
+      if (entry !== '') this.available.add(entry);
+      worker.entry = entry;
+    }
+    const hasLeftovers = jobs.size > 0 || isOffline || startedThrough !== null;
+    if (!isThere && hasLeftovers) this.gone.add(name);
+    else this.gone.delete(name);
+    if (!isThere && !hasLeftovers) this.workers.delete(name);
+  }
+
+  private canTakeJob({ isThere, isOffline, room, jobs }: Worker): boolean {
+    if (!isThere || isOffline || jobs.size >= room) return false;
+    return jobs.size !== 1 || !this.isIsolated(jobs.keys().next().value as string);
+  }
+
+  private add(name: string): Worker {
+    const worker: Worker = {
+      isThere: false,
+      room: 0,
+      touched: 0,
+      isOffline: false,
+      startedThrough: null,
+      jobs: new Map(),
+      entry: '',
+    };
+    this.workers.set(name, worker);
+    return worker;
+  }
+}
