@@ -3,7 +3,7 @@ import type { Slot, Value } from '@kvd/paxos';
 import { commandSummary, decodeCommand, type JsonFields, OWN_TOKEN, splitAsked } from '@kvd/protocol';
 import { ApplyError, decodeBatch, type Rights } from '@kvd/replica';
 import { StoreError } from '../../errors.js';
-import { QUEUES } from '../queues/queue-table.js';
+import { QUEUES } from '../queues/queue-keys.js';
 
 const MESSAGE_LENGTH_MAX = 300;
 const STACK_FRAMES_MAX = 5;
