@@ -371,6 +371,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
 
   packages/transport:
     dependencies:

@@ -10,6 +10,7 @@ import { rollup } from 'rollup';
 import { dts } from 'rollup-plugin-dts';
 import { pageFolder } from './bundle-console.mjs';
 import { bundlePrograms, places } from './bundle-programs.mjs';
+import { markInternalMembers } from './internal-members.mjs';
 import { root } from './run.mjs';
 import { writeVersion } from './version.mjs';
 
@@ -174,7 +175,11 @@ async function declarations(lib, entries) {
       manualChunks: (id) => (Object.values(input).includes(id) ? undefined : 'shared'),
     });
     for (const { fileName, code: text } of output)
-      write(lib, fileName.replace(/js$/, types), text.replace(/(from '\.\/[\w-]+)\.js'/g, `$1.${code}'`));
+      write(
+        lib,
+        fileName.replace(/js$/, types),
+        markInternalMembers(text).replace(/(from '\.\/[\w-]+)\.js'/g, `$1.${code}'`),
+      );
   }
   await bundle.close();
 }

@@ -179,6 +179,17 @@ t.test('a handler that blocks for longer than ttlMs is told so', async (t) => {
   await worker.close();
 });
 
+t.test('drop() removes a job that is done, and leaves one that has not ended', async (t) => {
+  const queue = kv.queue('dropped', { keepMs: 60_000 });
+  await queue.add(null, { id: 'a' });
+  await t.rejects(queue.drop('a'), { code: 'KVD_NOT_FOUND' });
+  const worker = queue.work((job) => job.step('only', () => 'done'));
+  await queue.result('a');
+  await worker.close();
+  await queue.drop('a');
+  t.equal(await kv.count({ prefix: 'kvd/queue/dropped/' }), 0);
+});
+
 t.test('a handler or onFailed may await close(), and its job ends as usual', async (t) => {
   const queue = kv.queue<string>('closing', { keepMs: 60_000 });
   const ended: string[] = [];

@@ -1,6 +1,6 @@
 /** The packages that `npm run pack` makes, installed with plain npm in a folder that knows nothing of this checkout. */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'tap';
@@ -22,6 +22,9 @@ import { connect, type KvdClient, KvdError } from 'kvd';
 import { KvdLevel } from 'kvd/level';
 import { type Replica, startReplica } from 'kvd/replica';
 import { startCluster } from 'kvd/test';
+export function work<T>(kv: KvdClient, handle: (data: T) => void): void {
+  kv.queue<T>('q').work((job) => handle(job.data));
+}
 export async function main(): Promise<string | undefined> {
   const cluster = await startCluster({ replicas: 1 });
   const kv: KvdClient = await cluster.connect();
@@ -30,6 +33,7 @@ export async function main(): Promise<string | undefined> {
   await db.put('x', String(revision));
   const replica: Replica = await startReplica({ data: 'data', peers: { 1: 'a:1' }, log: (line) => line.length });
   const own: KvdClient = await replica.connect({ principal: (await replica.status()).clusterId });
+  kv.queue<{ at: Date }>('q').work(async (job) => job.data.at.toUpperCase() + (await job.fail('internal')));
   await own.close();
   try {
     await connect({ endpoints: 'a:1', token: () => 't', tls: { ca: 'ca.pem' } });
@@ -208,6 +212,21 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
       `${module}, ${resolution}, ${ending}`,
     );
   }
+
+  const lib = path.join(installed, 'lib');
+  const declarations = readdirSync(lib).filter((name) => /\.d\.[cm]ts$/.test(name));
+  const internal = declarations
+    .flatMap((name) => readFileSync(path.join(lib, name), 'utf8').split('/**'))
+    .filter((comment) => comment.includes('@internal'));
+  t.ok(
+    internal.some((text) => text.includes('fail(error')),
+    'internal members are still declared',
+  );
+  t.same(
+    internal.filter((text) => !/^ @deprecated .*@hidden/.test(text)),
+    [],
+    'editors and documentation generators steer away from each',
+  );
 
   t.comment('test runners');
   writeFileSync(path.join(folder, 'kvd.test.js'), IN_JEST);

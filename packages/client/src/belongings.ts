@@ -1,6 +1,7 @@
 /** What a client gives back when it is closed, such as permits and memberships. */
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn } from 'node:timers/promises';
 import { KvdError } from '@kvd/protocol';
+import { settlesWithin } from './timeouts.js';
 
 /** How long close() waits for the cluster. What was not given back by then ends with its lease. */
 const GIVE_BACK_MS = 1_000;
@@ -19,20 +20,14 @@ export class Belongings {
     return () => void this.held.delete(giveBack);
   }
 
-  /** Waits for what `finish` finishes, then gives back everything. Never rejects. */
-  giveBackAll(finish: () => Promise<void>): Promise<void> {
+  /** Waits for what `finish` finishes, then gives back everything. Each stage gets `stageMs`. Never rejects. */
+  giveBackAll(finish: () => Promise<void>, stageMs = GIVE_BACK_MS): Promise<void> {
     this.ending ??= (async () => {
       // Jobs that were added in this turn are sent at its end.
       await nextTurn();
-      await briefly(finish());
-      await briefly(Promise.allSettled([...this.held].map((giveBack) => giveBack())));
+      await settlesWithin(finish(), stageMs);
+      await settlesWithin(Promise.allSettled([...this.held].map((giveBack) => giveBack())), stageMs);
     })();
     return this.ending;
   }
-}
-
-async function briefly(work: Promise<unknown>): Promise<void> {
-  const late = new AbortController();
-  await Promise.race([work, sleep(GIVE_BACK_MS, undefined, { signal: late.signal }).catch(() => undefined)]);
-  late.abort();
 }

@@ -174,32 +174,6 @@ export function checkFields(refusal: string, given: object, names: readonly stri
   if (unknown !== undefined) throw bad(`${refusal} '${unknown}'; there are ${names.join(', ')}`);
 }
 
-/**
- * Returns the options of a call, after refusing anything but an object with these names.
- * @throws KvdError KVD_BAD_REQUEST
- */
-export function checkOptionNames<T extends object>(
-  call: string,
-  options: T,
-  names: readonly (keyof T & string)[],
-): T {
-  checkFields(`${call} has no option`, checkObject(`the options of ${call}`, options), names);
-  return options;
-}
-
-/**
- * Refuses options that are given to a call that has none. Other values pass, because such a call may be a callback.
- * @throws KvdError KVD_BAD_REQUEST
- */
-export function checkNoOptions(call: string, options: unknown): void {
-  if (typeof options !== 'object' || options === null) return;
-  const prototype: unknown = Object.getPrototypeOf(options);
-  // An event, an error or an array is no set of options.
-  if (prototype !== null && Object.getPrototypeOf(prototype) !== null) return;
-  const [name] = Object.keys(options);
-  if (name !== undefined) throw bad(`${call} has no option '${name}'; it has none`);
-}
-
 export function checkFlag(name: string, flag: boolean = false): boolean {
   if (typeof flag === 'boolean') return flag;
   throw bad(`${name}: ${String(flag)} is neither true nor false`);

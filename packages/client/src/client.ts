@@ -2,6 +2,7 @@
  * The client as programs see it. KvdClient documents every operation and hands each call to the part that
  * does it.
  */
+import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
 import type { TxnParts } from '@kvd/protocol';
 import { Belongings } from './belongings.js';
 import type { Bytes } from './bytes.js';
@@ -22,6 +23,7 @@ import { Journal } from './journal/journal.js';
 import { type JournalState, listJournals } from './journal/list-journals.js';
 import { Mirror, type MirrorOptions } from './mirror/mirror.js';
 import type {
+  CloseOptions,
   ConnectOptions,
   CountOptions,
   DeleteOptions,
@@ -52,6 +54,7 @@ import type { ReplicateOptions } from './replicate/options.js';
 import { Replicated } from './replicate/replicated.js';
 import { type HistoryRevision, Reads } from './reads.js';
 import { type RestoreOptions, type RestoreResult, restoreWith } from './restore.js';
+import { settlesWithin } from './timeouts.js';
 import type { TxnBuilder, TxnResult } from './txn.js';
 import type { Watch } from './watch/watch.js';
 import { toWatchRequest } from './watch/watch-request.js';
@@ -208,6 +211,7 @@ export class KvdClient {
    * revision. See TxnBuilder.
    */
   txn(): TxnBuilder {
+    checkNoOptions('txn', arguments[0]);
     return this.writes.txn();
   }
 
@@ -313,6 +317,7 @@ export class KvdClient {
    *     const { index } = await kv.journal('orders').append('…');
    */
   journal(name: string): Journal {
+    checkNoOptions('journal', arguments[1]);
     return new Journal(name, this.caller, this.parts);
   }
 
@@ -323,6 +328,7 @@ export class KvdClient {
 
   /** Returns the election with this name. It sends nothing yet. */
   election(name: string): Election {
+    checkNoOptions('election', arguments[1]);
     return new Election(this.parts, name);
   }
 
@@ -341,6 +347,7 @@ export class KvdClient {
 
   /** Returns the group with this name: who is there? It sends nothing yet. */
   group(name: string): Group {
+    checkNoOptions('group', arguments[1]);
     return new Group(this.parts, name);
   }
 
@@ -349,6 +356,7 @@ export class KvdClient {
    * the same time, the smallest n of those who hold it or are before them counts.
    */
   semaphore(name: string, n: number): Semaphore {
+    checkNoOptions('semaphore', arguments[2]);
     return new Semaphore(this.parts, this.rooms, name, n);
   }
 
@@ -392,9 +400,18 @@ export class KvdClient {
    * reject with KVD_CLOSED, watches end, and leases are no longer kept alive.
    * When it resolves, no timer and no socket is left. Leases are not revoked, so a
    * lock stays held until its lease ends: release locks first.
+   *
+   * With `timeoutMs`, mutations get half of that time in place of the second, and giving back gets the other half. Closing
+   * the connections takes at most half a second more.
    */
-  async close(): Promise<void> {
-    await this.belongings.giveBackAll(() => this.caller.finishWrites());
+  async close(options: CloseOptions = {}): Promise<void> {
+    const timeoutMs = closeTimeoutOf('close', options);
+    const stageMs = Number.isFinite(timeoutMs) ? timeoutMs / 2 : undefined;
+    // An earlier call may have begun this with a longer time.
+    await settlesWithin(
+      this.belongings.giveBackAll(() => this.caller.finishWrites(), stageMs),
+      timeoutMs,
+    );
     await this.caller.dispatcher.close();
   }
 }

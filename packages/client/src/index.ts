@@ -39,7 +39,7 @@ export type { JobView, Schedule } from './jobs/job-view.js';
 export type { ResultOptions } from './jobs/result.js';
 export type { Job, ReleaseOptions } from './jobs/job.js';
 export type { Jsonified, StepResult } from './jobs/jsonified.js';
-export type { Worker, WorkerCloseOptions, WorkOptions } from './jobs/worker.js';
+export type { Worker, WorkOptions } from './jobs/worker.js';
 export { connect, KvdClient, type Retention } from './client.js';
 export { connectByPipe } from './connection/pipe.js';
 export type { CampaignOptions, Election, Leader, Leadership } from './ownership/election.js';
@@ -62,6 +62,7 @@ export type { MirrorChange } from './mirror/latest-changes.js';
 export type { Mirror, MirrorOptions } from './mirror/mirror.js';
 export { CONNECT_OPTIONS, parseEndpoints, tlsFor } from './checks.js';
 export type {
+  CloseOptions,
   ConnectOptions,
   CountOptions,
   DeleteOptions,

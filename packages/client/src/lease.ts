@@ -5,6 +5,7 @@
  */
 import {
   checkLease,
+  checkNoOptions,
   type ErrorCode,
   KvdError,
   type LeasesPage,
@@ -18,6 +19,7 @@ import { type Caller, unexpected } from './dispatch/caller.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from './options.js';
 import { bad, checkObject } from './checks.js';
 import { asDeleted, type DeleteResult } from './results.js';
+import { TIMER_MS_MAX } from './timeouts.js';
 
 export interface GrantOptions extends MutationOptions {
   /** Time in ms that the lease lives without being kept alive: 100 ms to 366 days. */
@@ -49,8 +51,6 @@ const RETRY_MS = 1_000;
 /** A timer that is late by this share of a lease's time, and at least by so many ms, shows that the process was blocked. */
 const BLOCKED_SHARE = 0.1;
 const BLOCKED_MS_MIN = 50;
-/** setTimeout takes at most 2^31 - 1 ms. */
-const TIMER_MS_MAX = 2 ** 30;
 
 /** A lease that was granted to this client. */
 export class Lease {
@@ -128,6 +128,7 @@ export class Lease {
 
   /** Stops keeping the lease alive in the background. It ends when its time is over. */
   stopKeepAlive(): void {
+    checkNoOptions('stopKeepAlive', arguments[0]);
     this.isKept = false;
     this.clearKeeper();
   }

@@ -69,6 +69,12 @@ export interface OperationOptions {
   readonly signal?: AbortSignal;
 }
 
+/** Options of closing a client, a worker or a replicated object, and of stopping a replica. */
+export interface CloseOptions {
+  /** Time in ms after which it waits no longer for what is under way. Each method says what happens then. */
+  readonly timeoutMs?: number | undefined;
+}
+
 /** Options of every mutation. */
 export interface MutationOptions extends OperationOptions {
   /** The author of the change, for the history; up to 256 bytes. Default: the client's principal. */

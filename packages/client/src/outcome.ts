@@ -3,6 +3,7 @@
  * before, it never will be (PROTOCOL, "Exactly once").
  */
 import {
+  checkOptionNames,
   type CommandResult,
   KvdError,
   type OperationOutcome as WireOutcome,
@@ -12,7 +13,7 @@ import {
 import { type Bytes, toBytes } from './bytes.js';
 import { type Caller, unexpected } from './dispatch/caller.js';
 import type { OperationOptions } from './options.js';
-import { bad, checkObject } from './checks.js';
+import { bad } from './checks.js';
 import { type OperationDone, toDone } from './txn.js';
 
 /** Result of an operation that was done. */
@@ -54,7 +55,7 @@ export async function askOutcome(
   options: OperationOptions | undefined,
 ): Promise<OperationOutcome> {
   if (typeof operation !== 'string') {
-    const idempotencyKey = toBytes(checkObject('operation', operation).idempotencyKey);
+    const idempotencyKey = toBytes(checkOptionNames('outcome', operation, ['idempotencyKey']).idempotencyKey);
     return caller.repeat({ type: 'keyed-outcome', idempotencyKey }, asOutcome, options);
   }
   const id = parseOperationId(operation);

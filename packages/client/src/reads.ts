@@ -147,6 +147,7 @@ export class Reads {
   private async *pages(
     options: ScanOptions,
   ): AsyncGenerator<{ entries: Entry[]; revision: number }, void, void> {
+    checkOptions(options, SCAN);
     let left = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
     const snapshot = this.snapshot(options);
@@ -192,6 +193,7 @@ export class Reads {
   }
 
   async *history(options: HistoryOptions): AsyncGenerator<HistoryRevision, void, void> {
+    checkOptions(options, HISTORY);
     const consistency = this.caller.consistency(options);
     const range = options.key === undefined ? toRange(options) : toKeys('history', options);
     let left = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);

@@ -1,5 +1,6 @@
 /** Transactions: conditions, operations, the builder, and results that are typed by the operations. */
 import {
+  checkNoOptions,
   type Compare,
   type Comparison,
   op,
@@ -21,7 +22,7 @@ export { op };
  *
  *     kv.txn().if(compare.exists('a'), compare.version('b', '>', 1))
  */
-export const compare = {
+export const compare = refusingOptions({
   exists: (key: Bytes): Compare => ({ key: ownedBytes(key), target: 'exists', exists: true }),
   absent: (key: Bytes): Compare => ({ key: ownedBytes(key), target: 'exists', exists: false }),
   value: (key: Bytes, comparison: Comparison, value: Bytes): Compare => ({
@@ -45,7 +46,21 @@ export const compare = {
       throw bad(`unchanged: this is the entry of another key, '${seen.key}'`);
     return compare.modRevision(key, '=', seen.modRevision);
   },
-} as const;
+} as const);
+
+/** Conditions have no options, so a program must not believe that one such as `{ prefix: true }` counts. */
+function refusingOptions<Builders extends Record<string, (...given: never[]) => Compare>>(
+  builders: Builders,
+): Builders {
+  const checked = Object.entries(builders).map(([name, build]) => [
+    name,
+    (...given: never[]): Compare => {
+      checkNoOptions(name, given[build.length]);
+      return build(...given);
+    },
+  ]);
+  return Object.fromEntries(checked) as Builders;
+}
 
 function ofNumber(
   target: 'version' | 'create-revision' | 'mod-revision' | 'lease',

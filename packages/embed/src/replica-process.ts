@@ -102,9 +102,13 @@ export class ReplicaProcess {
 
   async stop(): Promise<void> {
     this.#tell({ type: 'stop' });
-    const timer = setTimeout(() => this.#child.kill('SIGKILL'), STOP_MS_MAX);
+    const timer = setTimeout(() => this.kill(), STOP_MS_MAX);
     await this.ended;
     clearTimeout(timer);
+  }
+
+  kill(): void {
+    this.#child.kill('SIGKILL');
   }
 
   /** Only once, because a disk may be away for long. */

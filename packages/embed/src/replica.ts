@@ -1,7 +1,7 @@
 /** The replica as its program sees it. When its process crashes, it is started again. */
-import { type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
+import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
 import type { GivenOptions } from '@kvd/kvd';
-import { KvdError, reasonOf } from '@kvd/protocol';
+import { checkNoOptions, closeTimeoutOf, KvdError, reasonOf, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { LogOutput } from './log-output.js';
 import type { ReplicaOptions } from './options.js';
 import { type Ready, ReplicaProcess } from './replica-process.js';
@@ -66,8 +66,11 @@ export interface Replica extends AsyncDisposable {
   /** A client whose requests go through this replica. Close it when it is no longer needed. */
   connect(options?: ProgramClientOptions): Promise<KvdClient>;
   status(): Promise<ReplicaReport>;
-  /** Closes its clients, hands over leadership and ends the replica. */
-  stop(): Promise<void>;
+  /**
+   * Closes its clients, hands over leadership and ends the replica. After `timeoutMs` its process is killed, which loses
+   * nothing that was acknowledged. Without that option, it is killed after 10 s.
+   */
+  stop(options?: CloseOptions): Promise<void>;
 }
 
 class RunningReplica implements Replica {
@@ -110,12 +113,19 @@ class RunningReplica implements Replica {
   }
 
   async status(): Promise<ReplicaReport> {
+    checkNoOptions('status', arguments[0]);
     return (await this.#ask((process) => process.status())) as ReplicaReport;
   }
 
-  stop(): Promise<void> {
+  async stop(options: CloseOptions = {}): Promise<void> {
+    const timeoutMs = closeTimeoutOf('stop', options);
     this.#stopping ??= this.#stop();
-    return this.#stopping;
+    const timer = setTimeout(() => this.#kill(), Math.min(timeoutMs, TIMEOUT_MS_MAX));
+    try {
+      await this.#stopping;
+    } finally {
+      clearTimeout(timer);
+    }
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -148,8 +158,13 @@ class RunningReplica implements Replica {
     this.#log.close();
   }
 
-  async #closeClients(): Promise<void> {
-    await Promise.all(this.#clients.map(async (client) => client.deref()?.close()));
+  #kill(): void {
+    this.#process.kill();
+    void this.#closeClients({ timeoutMs: 0 });
+  }
+
+  async #closeClients(options?: CloseOptions): Promise<void> {
+    await Promise.all(this.#clients.map(async (client) => client.deref()?.close(options)));
   }
 
   /**

@@ -1,5 +1,6 @@
 /** Says with which exit code kvctl ends, and how errors are printed. docs/KVCTL.md lists the codes. */
 import { ERRORS, KvdError } from '@kvd/client';
+import { errorMessage } from '@kvd/protocol';
 
 export { reasonOf } from '@kvd/protocol';
 
@@ -49,12 +50,14 @@ export function describeError(error: unknown): { code: string; message: string }
   if (error instanceof CliError || error instanceof KvdError)
     return { code: error.code, message: error.message };
   if (error instanceof Error && 'code' in error && typeof error.code === 'string') {
-    const { code, message } = error;
+    const { code } = error;
+    // The code is printed apart from the message.
+    const message = errorMessage(error).replace(` (${code})`, '');
     // Node.js begins the message of a file error with its code.
     return {
       code: error.code,
       message: message.startsWith(`${code}: `) ? message.slice(code.length + 2) : message,
     };
   }
-  return { code: 'KVCTL_ERROR', message: error instanceof Error ? error.message : String(error) };
+  return { code: 'KVCTL_ERROR', message: errorMessage(error) };
 }

@@ -1,6 +1,6 @@
 /** Sends one HTTP request to a replica, with limits on time and size. The connection is not kept. */
 import type { TlsDialler } from '@kvd/client';
-import { type JsonFields, tokenHeaders, whyNoKvd } from '@kvd/protocol';
+import { errorMessage, type JsonFields, tokenHeaders, whyNoKvd } from '@kvd/protocol';
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
@@ -110,8 +110,9 @@ export async function bodyOf(response: AsyncIterable<Buffer>): Promise<string> {
   return Buffer.concat(chunks).toString();
 }
 
-function whyLost({ code, message }: NodeJS.ErrnoException, address: string): string {
-  switch (code) {
+function whyLost(error: NodeJS.ErrnoException, address: string): string {
+  const message = errorMessage(error);
+  switch (error.code) {
     case 'ECONNREFUSED':
       return 'connection refused';
     case 'ECONNRESET':

@@ -107,6 +107,7 @@ export * from './restore/restore.js';
 
 export * from './text/certificates.js';
 export * from './text/error-text.js';
+export * from './text/option-names.js';
 export { nearest } from './text/nearest.js';
 export * from './text/tls-errors.js';
 export { reasonOf } from './text/reason-of.js';

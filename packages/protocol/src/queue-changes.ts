@@ -8,6 +8,7 @@ import type { JobState, JobTarget, MoveJobOptions } from './operations/move-job.
 import { op, type TxnOperation } from './operations/operations.js';
 import { type JobRecord, type QueueLimit, queuePrefix, stepKey, stepsPrefix } from './queues.js';
 import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
+import { checkOptionNames } from './text/option-names.js';
 
 /** What the jobs of a schedule have. */
 export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
@@ -108,6 +109,11 @@ export class QueueKeys {
     return txn([this.has('failed', id)], ...this.deletes(id, 'failed', 'tries', 'job'));
   }
 
+  /** Deletes a job that is done and still kept. */
+  dropDone(id: string): TxnParts {
+    return txn([this.has('done', id)], ...this.deletes(id, 'job'));
+  }
+
   retry(id: string): TxnParts {
     return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
   }
@@ -126,7 +132,7 @@ export class QueueKeys {
   limit(limit: QueueLimit | null): TxnParts {
     const key = `${this.prefix}limit`;
     if (limit === null) return txn([], op.delete(key));
-    const { jobs, perMs } = limit ?? {};
+    const { jobs, perMs } = checkOptionNames('a limit', limit, ['jobs', 'perMs']);
     for (const [name, value] of Object.entries({ jobs, perMs }))
       if (!Number.isSafeInteger(value) || value < 1)
         throw new KvdError('KVD_BAD_REQUEST', `${name}: ${value} is not a whole number from 1`);

@@ -15,6 +15,7 @@ import {
   encodeUnwatch,
   encodeWatch,
   type ErrorJson,
+  errorMessage,
   isBadCertificate,
   KvdError,
   PROTOCOL_VERSION,
@@ -194,7 +195,8 @@ export class ClientSocket implements ServerFrameHandler {
     });
     ws.on('error', (error) => {
       const code = isBadCertificate(error) ? 'KVD_UNAUTHENTICATED' : 'KVD_UNAVAILABLE';
-      this.fail(new KvdError(code, `${this.address}: ${whyNoKvd(error) ?? error.message}`));
+      // For a host with several addresses, Node.js gives an AggregateError without a message.
+      this.fail(new KvdError(code, `${this.address}: ${whyNoKvd(error) ?? errorMessage(error)}`));
     });
     ws.on('close', (code, reason) => {
       this.fail(unavailable(`${this.address} closed the connection (${code} ${reason.toString()})`));

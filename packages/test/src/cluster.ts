@@ -1,5 +1,6 @@
 /** Starts the replicas of a test cluster, waits until they answer, and makes them fail on demand. */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
+import { checkNoOptions, checkOptionNames } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { get } from 'node:http';
 import { createServer } from 'node:net';
@@ -34,6 +35,7 @@ const FAST = ['--election-timeout-ms', '40'];
 
 /** Starts a cluster. It is gone without a trace after stop(), and when the process ends. */
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
+  checkOptionNames('startCluster', options, ['replicas', 'flags', 'timeoutMs']);
   const { replicas = 1, flags = [], timeoutMs = TIMEOUT_MS } = options;
   if (!Number.isInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX)
     throw new RangeError(`replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
@@ -67,7 +69,7 @@ export class TestCluster {
     this.#directories = directories;
   }
 
-  /** For startCluster(). */
+  /** @internal For startCluster(). */
   static async create(count: number, flags: readonly string[]): Promise<TestCluster> {
     const ports = await freePorts(count);
     const directories = await Promise.all(ports.map(() => mkdtemp(path.join(tmpdir(), 'kvd-test-'))));
@@ -99,12 +101,12 @@ export class TestCluster {
     return `http://${this.endpoints[0]}`;
   }
 
-  /** For startCluster(). */
+  /** @internal For startCluster(). */
   get exitCodes(): readonly (number | null)[] {
     return this.#replicas.map(({ exitCode }) => exitCode);
   }
 
-  /** For startCluster(). */
+  /** @internal For startCluster(). */
   async start(timeoutMs: number): Promise<void> {
     for (const replica of this.#replicas) replica.start();
     await this.#until(timeoutMs, 'the cluster to be ready', async () => {
@@ -121,6 +123,7 @@ export class TestCluster {
 
   /** The replica that leads now. Waits until there is one. */
   async leader(): Promise<number> {
+    checkNoOptions('leader', arguments[0]);
     let leader = 0;
     await this.#until(TIMEOUT_MS, 'a leader', async () => {
       const running = this.#replicas.filter(({ isRunning }) => isRunning);
@@ -138,11 +141,13 @@ export class TestCluster {
 
   /** Kills a replica as a crash does. Its data stays. */
   async kill(id: number): Promise<void> {
+    checkNoOptions('kill', arguments[1]);
     await this.#replica(id).end('SIGKILL');
   }
 
   /** Starts a replica that was killed, and waits until it answers. */
   async restart(id: number): Promise<void> {
+    checkNoOptions('restart', arguments[1]);
     const replica = this.#replica(id);
     replica.start();
     await this.#until(
@@ -154,15 +159,18 @@ export class TestCluster {
 
   /** Freezes a replica: it is there and does nothing. */
   pause(id: number): void {
+    checkNoOptions('pause', arguments[1]);
     this.#replica(id).signal('SIGSTOP');
   }
 
   resume(id: number): void {
+    checkNoOptions('resume', arguments[1]);
     this.#replica(id).signal('SIGCONT');
   }
 
   /** Cuts these replicas off from the others. Clients still reach all of them. */
   partition(...ids: readonly number[]): void {
+    checkNoOptions('partition', ids.at(-1));
     for (const id of ids) this.#replica(id);
     for (const [name, wire] of this.#wires) {
       const [from, to] = name.split('-').map((id) => ids.includes(Number(id)));
@@ -172,11 +180,13 @@ export class TestCluster {
 
   /** Ends the partition. */
   heal(): void {
+    checkNoOptions('heal', arguments[0]);
     for (const wire of this.#wires.values()) wire.isCut = false;
   }
 
   /** Ends all replicas and removes their data. */
   async stop(): Promise<void> {
+    checkNoOptions('stop', arguments[0]);
     await Promise.all(this.#replicas.map((replica) => replica.end('SIGKILL')));
     await Promise.all([...this.#wires.values()].map((wire) => wire.close()));
     for (const directory of this.#directories) await rm(directory, { recursive: true, force: true });

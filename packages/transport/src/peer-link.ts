@@ -12,7 +12,7 @@
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { PEER_FRAME_BYTES_MAX, whyNoTls } from '@kvd/protocol';
+import { errorMessage, PEER_FRAME_BYTES_MAX, whyNoTls } from '@kvd/protocol';
 import { decodePeerHello, DIALLED_HEADER, encodePeerHello, LEVEL_HEADER } from '@kvd/replica';
 import { WebSocket } from 'ws';
 import {
@@ -241,7 +241,7 @@ export class PeerLink {
       if (!this.isCurrent(ws)) return;
       // whyNoTls() is undefined for failures that have nothing to do with TLS, as when nobody listens.
       const noTls = whyNoTls(error);
-      this.log('warn', 'peer-unreachable', noTls ?? withHint(error.message));
+      this.log('warn', 'peer-unreachable', noTls ?? withHint(errorMessage(error)));
       if (noTls !== undefined) this.fallBack(ws, tls);
     });
     ws.on('close', (code, reason) => {

@@ -7,11 +7,13 @@
  */
 import {
   type ErrorCode,
+  errorMessage,
   KvdError,
   type Response,
   type SenderHost,
   type WatchMessage,
   type Welcome,
+  withCause,
 } from '@kvd/protocol';
 import { Link, type OpenSocket } from './link.js';
 import { Roster } from './roster.js';
@@ -223,7 +225,9 @@ export class Connector implements SenderHost<Link> {
     try {
       return this.options.token?.() ?? '';
     } catch (error) {
-      return error instanceof KvdError ? error : new KvdError('KVD_BAD_REQUEST', `token: ${String(error)}`);
+      return error instanceof KvdError
+        ? error
+        : withCause(new KvdError('KVD_BAD_REQUEST', `token: ${errorMessage(error)}`), error);
     }
   }
 

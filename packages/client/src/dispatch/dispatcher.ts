@@ -200,7 +200,15 @@ export class Dispatcher {
 
   private wake(nowMs: number): void {
     this.nextWakeMs = Number.POSITIVE_INFINITY;
-    const { intruder } = this.connector.roster;
-    this.sender.wake(nowMs, `not connected${intruder === null ? '' : ` (${intruder.message})`}`);
+    this.sender.wake(nowMs, this.whyNotConnected());
+  }
+
+  /** For the message of an operation whose time ends without a connection. */
+  private whyNotConnected(): string {
+    const { roster, current } = this.connector;
+    const failures = current === null ? [...roster.errors().values()] : [];
+    const errors = roster.intruder === null ? failures : [roster.intruder];
+    const messages = errors.flatMap((error) => error?.message ?? []);
+    return messages.length === 0 ? 'not connected' : `not connected (${messages.join('; ')})`;
   }
 }

@@ -8,7 +8,7 @@
  *   is refused, or takes the key away with that lease, which the member notices, too.
  * The tests that catch a violation: groups.test.ts, whose members are killed and paused, and membership.test.ts.
  */
-import { ERRORS, KvdError, type TxnOperation } from '@kvd/protocol';
+import { checkOptions, ERRORS, KvdError, type TxnOperation } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Bytes } from '../bytes.js';
 import type { Lease } from '../lease.js';
@@ -77,6 +77,7 @@ export class Membership {
 
   /** Leaves the group. If that fails it can be called again; in any case the key is gone after ttlMs. */
   async leave(options?: MutationOptions): Promise<void> {
+    checkOptions(options);
     this.left.abort();
     this.keep();
     await this.endLeases(options);

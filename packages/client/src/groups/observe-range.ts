@@ -1,5 +1,5 @@
 /** Yields what a prefix holds, and again whenever that changes. Only the latest is kept for a slow reader. */
-import { KvdError } from '@kvd/protocol';
+import { checkOptions, KvdError } from '@kvd/protocol';
 import { checkObject, checkSignal } from '../checks.js';
 import { isTimeout, onAbort } from '../dispatch/abort.js';
 import type { Entry } from '../entry.js';
@@ -49,7 +49,11 @@ export function observeRange<T>(
     if (mirror?.signal.aborted) finish(mirror.signal.reason);
     else reader.serve();
   };
-  void Mirror.open(parts, { ...options, prefix }, { onStep }).then((opened) => {
+  const open = async (): Promise<Mirror> => {
+    checkOptions(options);
+    return Mirror.open(parts, { ...options, prefix }, { onStep });
+  };
+  void open().then((opened) => {
     mirror = opened;
     if (end !== null) opened.close();
     reader.serve();

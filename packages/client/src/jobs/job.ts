@@ -2,6 +2,8 @@
 import {
   afterFailure,
   countedAttempt,
+  checkNoOptions,
+  checkOptionNames,
   dataIn,
   errorReport,
   JOB_DATA_BYTES_MAX,
@@ -15,7 +17,7 @@ import {
   type TxnOperation,
   writeJson,
 } from '@kvd/protocol';
-import { bad, checkNoOptions, checkOptionNames } from '../checks.js';
+import { bad } from '../checks.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersion } from './cluster-version.js';
@@ -104,10 +106,10 @@ export class Job<Data = unknown> {
    * @throws KvdError KVD_LOCK_LOST: the job is no longer this worker's. KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is not
    *   JSON, or exceeds 1 MiB. The job then fails at once, without further attempts.
    */
-  step<T>(name: string, task: () => T, ...none: readonly never[]): Promise<StepResult<Awaited<T>>> {
+  step<T>(name: string, task: () => T): Promise<StepResult<Awaited<T>>> {
     if (typeof name !== 'string' || typeof task !== 'function')
       throw bad("a step has a name and a function: job.step('charge', () => …)");
-    checkNoOptions('step', none[0]);
+    checkNoOptions('step', arguments[2]);
     this.steps ??= new Steps(this.store, {
       signal: this.signal,
       failForGood: (error) => {
@@ -128,8 +130,8 @@ export class Job<Data = unknown> {
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: it is not JSON, or exceeds 1 MiB. That is also a warning of the
    *   process, and never an unhandled rejection.
    */
-  setProgress(progress: unknown, ...none: readonly never[]): Promise<void> {
-    const stored = this.storeProgress(progress, none[0]);
+  setProgress(progress: unknown): Promise<void> {
+    const stored = this.storeProgress(progress, arguments[1]);
     stored.catch((error: unknown) => {
       if (!this.hasWarnedOfProgress)
         warn(`the progress of job '${this.id}' is not stored`, error, 'KVD_BAD_REQUEST');

@@ -5,19 +5,17 @@ import type { JsonText } from '@kvd/protocol';
  * What a value of type `T` is after it was stored as JSON and read again: a `Date` is a string, and any other object with
  * `toJSON()` is what that returns. A type without such objects stays as it is. In generic code it is assignable to `T`.
  */
-export type Jsonified<T> = Either<true extends HasToJson<T> ? { readonly to: Converted<T> } : false, T>;
+export type Jsonified<T> = [Required<T>, Flag<HasToJson<T>>] extends [unknown, [infer Known]] ? (unknown extends Known ? never : Converted<T>) : T;
 
 /** What `job.step()` resolves with when its function returns `T`: as `Jsonified`, and `undefined` becomes `null`. */
-export type StepResult<T> = Either<
-  true extends HasToJson<T> | IsUndefined<T> ? { readonly to: NullForUndefined<Converted<T>> } : false,
-  T
->;
+export type StepResult<T> = Flag<IsUndefined<T>> extends [infer Known] ? (unknown extends Known ? never : NullForUndefined<Jsonified<T>>) : Jsonified<T>;
 
-/**
- * `Change['to']` if there is one, else `T`. While `T` is a type parameter, the compiler takes `To` for unknown. The first
- * branch is then never, so the type is assignable to `T`, and generic wrappers around queues compile without casts.
- */
-type Either<Change, T> = Change extends { readonly to: infer To } ? (unknown extends To ? never : To) : T;
+// Two details above keep generic programs compiling; jsonified.test.ts checks both.
+// - While T is a type parameter, the compiler takes `Known` for unknown. The first branch is then never, so the whole type is
+//   assignable to T.
+// - `Required<T>` makes the compiler compare two instances by their members. Otherwise it would take T for invariant, and a
+//   `Job<Mail>` would not be a `Job<unknown>`.
+type Flag<Findings> = true extends Findings ? [true] : false;
 
 type Primitive = string | number | boolean | null | undefined;
 type WithToJson<Result = unknown> = { toJSON(...args: never[]): Result };

@@ -1,25 +1,26 @@
 /** Queues of jobs. A job is never lost, and finished once. JOBS.md says how they are kept. */
 import {
+  checkOptions,
   checkUnambiguousZone,
+  dataIn,
   type EnqueueDone,
   type EnqueueOptions,
+  JOB_ROOM_MAX,
   type JobRecord,
   type JobsPage,
   type JobState,
-  dataIn,
   journalDigits,
+  KvdError,
+  LEASE_TTL_MS_MAX,
+  LEASE_TTL_MS_MIN,
   LISTED_STATES,
   QueueKeys,
   type QueueLimit,
   scheduleJson,
   type ScheduleOptions,
+  type Timetable,
   type TxnParts,
   whyCancelled,
-  KvdError,
-  LEASE_TTL_MS_MAX,
-  LEASE_TTL_MS_MIN,
-  JOB_ROOM_MAX,
-  type Timetable,
 } from '@kvd/protocol';
 import type { Belongings } from '../belongings.js';
 import { bad, checkObject, checkSignal } from '../checks.js';
@@ -190,6 +191,7 @@ export class Queue<Data = unknown> {
    *   KVD_NOT_FOUND: no job has the id, or its end is forgotten. KVD_TIMEOUT: it has not ended in time.
    */
   async result(id: string, options: ResultOptions = {}): Promise<unknown> {
+    checkOptions(options);
     return resultOf(this.kv, this.ask, this.keys, id, options);
   }
 
@@ -216,9 +218,11 @@ export class Queue<Data = unknown> {
   }
 
   /** Is the queue paused, and what limit does it have? */
-  async settings(): Promise<{ readonly paused: boolean; readonly limit: QueueLimit | null }> {
+  async settings(
+    options?: ReadOptions,
+  ): Promise<{ readonly paused: boolean; readonly limit: QueueLimit | null }> {
     const [paused, limit] = await Promise.all(
-      ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key)),
+      ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key, options)),
     );
     return { paused: paused !== undefined, limit: limit ? recordIn<QueueLimit>(limit) : null };
   }
@@ -260,6 +264,7 @@ export class Queue<Data = unknown> {
   }
 
   async schedules(options: ReadOptions = {}): Promise<readonly Schedule<Data>[]> {
+    checkOptions(options, ['revision']);
     const { kv, keys } = this;
     const found: Schedule<Data>[] = [];
     for await (const entry of kv.scan({ ...options, prefix: keys.of('schedule') })) {
@@ -294,6 +299,7 @@ export class Queue<Data = unknown> {
 
   /** The jobs whose attempts are used up. */
   async *failed(options: ReadOptions = {}): AsyncGenerator<FailedJob<Data>, void, void> {
+    checkOptions(options, ['revision']);
     const prefix = this.keys.of('failed');
     for await (const entry of this.kv.scan({ ...options, prefix })) {
       const id = entry.key.slice(prefix.length);
@@ -316,6 +322,7 @@ export class Queue<Data = unknown> {
 
   /** As retry(), for all jobs that have failed by now. Resolves with their number. */
   async retryAll(options: MutationOptions = {}): Promise<number> {
+    checkOptions(options);
     const prefix = this.keys.of('failed');
     const ids: string[] = [];
     for await (const { key } of this.kv.scan({ ...PRESENT, prefix, keysOnly: true }))
@@ -344,12 +351,15 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Deletes a failed job.
-   * @throws KvdError KVD_NOT_FOUND: no failed job has this id
+   * Deletes a job that has ended: one that has failed, or one that is done and still kept. Its id is free again. For a job
+   * that has not ended, use cancel().
+   * @throws KvdError KVD_NOT_FOUND: no such job has this id
    */
   async drop(id: string, options: MutationOptions = {}): Promise<void> {
-    const { succeeded } = await commit(this.kv, this.keys.drop(id), options);
-    if (!succeeded) throw this.noFailed(id);
+    for (const drop of [this.keys.drop(id), this.keys.dropDone(id)])
+      if ((await commit(this.kv, drop, options)).succeeded) return;
+    const message = `queue '${this.name}' has no failed or finished job '${id}'`;
+    throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
   }
 
   private noFailed(id: string): KvdError {

@@ -7,6 +7,7 @@
 import {
   countedAttempt,
   isIsolated,
+  closeTimeoutOf,
   type JobRecord,
   KvdError,
   LAST_WORKER_GONE,
@@ -16,8 +17,9 @@ import {
 } from '@kvd/protocol';
 import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
 import type { Belongings } from '../belongings.js';
-import { bad, checkOptionNames } from '../checks.js';
+import { bad } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
+import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersion } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
@@ -42,11 +44,6 @@ export interface WorkOptions<Data = unknown> {
   readonly onFailed?: (job: Job<Data>, error: unknown) => unknown;
   /** Closes the worker. */
   readonly signal?: AbortSignal;
-}
-
-export interface WorkerCloseOptions {
-  /** Time in ms after which jobs that still run are given back to the queue. Default: no limit. */
-  readonly timeoutMs?: number | undefined;
 }
 
 /** The work on one job, from its delivery to the end of `onFailed`. */
@@ -124,8 +121,11 @@ export class Worker<Data = unknown> {
    *
    * A handler or `onFailed` may await it. It then waits only for the other jobs, and the worker ends after the caller's.
    */
-  async close(options: WorkerCloseOptions = {}): Promise<void> {
-    const untilMs = performance.now() + closeTimeoutOf(options);
+  async close(options: CloseOptions = {}): Promise<void> {
+    // Ignoring close(true) or close(5000), as other queues have them, would mean waiting without a limit.
+    if (typeof options === 'boolean' || typeof options === 'number')
+      throw bad('close takes its timeout as an option: close({ timeoutMs: 5_000 })');
+    const untilMs = performance.now() + closeTimeoutOf('close', options);
     this.closing.abort();
     const caller = this.tasks.size === 0 ? undefined : this.tasks.get((await awaitingTaskName()) ?? '');
     await this.shutDown(untilMs, caller);
@@ -380,13 +380,4 @@ function readJob(
   } catch (problem) {
     return { record: { data: null, attempts: 0, backoffMs: 0 }, notes: {}, problem };
   }
-}
-
-/** A time that has passed already counts as 0, since programs work it out from a deadline. */
-function closeTimeoutOf(options: WorkerCloseOptions): number {
-  // As a listener of a signal of the process, close() gets the signal's name.
-  if (typeof options === 'string') return Number.POSITIVE_INFINITY;
-  const { timeoutMs = Number.POSITIVE_INFINITY } = checkOptionNames('close', options, ['timeoutMs']);
-  if (typeof timeoutMs === 'number' && !Number.isNaN(timeoutMs)) return timeoutMs;
-  throw bad(`timeoutMs: ${String(timeoutMs)} is not a number of ms`);
 }

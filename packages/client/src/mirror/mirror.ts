@@ -9,7 +9,7 @@
  *   leaders are killed, links are cut, and the reader sleeps past a compaction.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { checkNoOptions, checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { type Bytes, toKeys } from '../bytes.js';
 import { checkObject, sharedOf } from '../checks.js';
 import type { Entry } from '../entry.js';
@@ -99,12 +99,14 @@ export class Mirror {
 
   /** The entry of a key; undefined if there is none. */
   get(key: Bytes): Entry | undefined {
+    checkNoOptions('get', arguments[1]);
     this.check();
     return this.copy.get(key);
   }
 
   /** All entries, in the order of their keys' bytes. */
   entries(): Entry[] {
+    checkNoOptions('entries', arguments[0]);
     this.check();
     return this.copy.all();
   }
@@ -126,6 +128,7 @@ export class Mirror {
    * error when the mirror or the client is closed.
    */
   changes(): AsyncIterableIterator<MirrorChange> {
+    checkNoOptions('changes', arguments[0]);
     this.check();
     const changes = new LatestChanges();
     const reader: WatchReader<MirrorChange> = new WatchReader({
@@ -158,6 +161,7 @@ export class Mirror {
 
   /** Ends the mirror and the loops over its changes. */
   close(): void {
+    checkNoOptions('close', arguments[0]);
     if (this.refusal !== null) return;
     this.refusal = new KvdError('KVD_CLOSED', 'the mirror was closed');
     this.end();

@@ -3,7 +3,7 @@
  * contender watches only the key of the one that it waits for, so only the next in line wakes up when that
  * one leaves.
  */
-import { ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
+import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';
 import { bad } from '../checks.js';
 import { onAbort } from '../dispatch/abort.js';
@@ -64,6 +64,7 @@ export async function contend(
 ): Promise<Ownership> {
   const { what } = place;
   const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...rest } = options;
+  checkOptions(rest);
   // A refused fenced write returns this value, and the cluster keeps that result for retries.
   const { length } = toBytes(value, 'value');
   if (length > OWNER_BYTES_MAX) throw tooLarge(what, length);
@@ -117,7 +118,7 @@ async function queueUp(
       void leave(lease, ttlMs);
       throw isFinal(reason)
         ? reason
-        : withCause(new KvdError('KVD_LOCK_LOST', `${what}: the lease is lost`), reason);
+        : withCause(new KvdError('KVD_LOCK_LOST', `${what}: ${errorMessage(reason)}`), reason);
     }
     await leave(lease);
     throw error;

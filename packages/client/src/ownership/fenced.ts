@@ -1,7 +1,7 @@
 /**
  * Writes that the cluster does only while their writer is the owner of a lock or an office (ownership.ts).
  */
-import { KvdError } from '@kvd/protocol';
+import { checkNoOptions, KvdError } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import type { DeleteOptions, PutOptions } from '../options.js';
 import { bad } from '../checks.js';
@@ -55,6 +55,7 @@ export abstract class Fenced {
    * the ownership is lost.
    */
   txn(): TxnBuilder {
+    checkNoOptions('txn', arguments[0]);
     return new TxnBuilder(this.transact, [], [], []);
   }
 

@@ -5,7 +5,7 @@
  * those of a former owner, whatever that owner believes. The signal that ownership is lost is a courtesy: safety does
  * not depend on it.
  */
-import { type Compare, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
+import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import type { Belongings } from '../belongings.js';
 import { toBytes } from '../bytes.js';
 import type { Lease, Leases } from '../lease.js';
@@ -52,7 +52,8 @@ export class Ownership {
   /** Set while the cluster does not know yet that ownership was given up. */
   private isLeaving = false;
   private ended = (): void => undefined;
-  private readonly onLeaseLost = (): void => this.lose('its lease is lost', this.lease.signal.reason);
+  private readonly onLeaseLost = (): void =>
+    this.lose(errorMessage(this.lease.signal.reason), this.lease.signal.reason);
 
   constructor(
     private readonly parts: Parts,
@@ -110,6 +111,7 @@ export class Ownership {
    * ends by itself.
    */
   async release(options: MutationOptions | undefined): Promise<void> {
+    checkOptions(options);
     if (this.isOver && !this.isLeaving) return;
     this.isLeaving = true;
     this.end();

@@ -1,4 +1,5 @@
 /** The options of kv.replicate() and of do(). */
+import { checkOptions } from '@kvd/protocol';
 import { bad, checkObject, checkSignal } from '../checks.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import type { ApplyContext } from './machine.js';
@@ -34,6 +35,11 @@ export function checkReplicateOptions<State extends object, Command, Result>(
   if (typeof options.initial !== 'function' || typeof options.apply !== 'function')
     throw bad('initial and apply: functions are expected');
   checkSignal(signal);
+  // Other functions may be helpers that apply() calls through `this`.
+  const shared = Object.entries(options).filter(
+    ([name, value]) => name !== 'version' && name !== 'ttlMs' && typeof value !== 'function',
+  );
+  checkOptions(Object.fromEntries(shared));
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */

@@ -10,14 +10,15 @@
  * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused, and
  *   compares their states at equal places.
  */
-import { journalIndex, KvdError } from '@kvd/protocol';
+import { closeTimeoutOf, journalIndex, KvdError } from '@kvd/protocol';
 import { bad, checkObject } from '../checks.js';
 import { randomBytes } from 'node:crypto';
 import type { Entry } from '../entry.js';
 import { Membership } from '../groups/membership.js';
 import { Mirror } from '../mirror/mirror.js';
-import type { MutationOptions, OperationOptions } from '../options.js';
+import type { CloseOptions, MutationOptions, OperationOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
+import { settlesWithin } from '../timeouts.js';
 import { compare, op } from '../txn.js';
 import type { Answer } from './answers.js';
 import { Caretaker } from './caretaker.js';
@@ -175,9 +176,13 @@ export class Replicated<State extends object, Command, Result> {
     this.present();
   }
 
-  /** Ends this copy. The object stays in the cluster. */
-  async close(): Promise<void> {
-    await this.giveUp(new KvdError('KVD_CLOSED', `${this.what} was closed`));
+  /**
+   * Ends this copy. The object stays in the cluster. It waits for the cluster for `timeoutMs`, by default the client's.
+   * After that, others see the copy gone when its `ttlMs` is over.
+   */
+  async close(options: CloseOptions = {}): Promise<void> {
+    const timeoutMs = closeTimeoutOf('close', options);
+    await settlesWithin(this.giveUp(new KvdError('KVD_CLOSED', `${this.what} was closed`)), timeoutMs);
   }
 
   private get what(): string {

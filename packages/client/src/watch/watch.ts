@@ -2,7 +2,7 @@
  * A watch as programs see it: the events that wait to be read, and how the watch ended. watch-subscription.ts
  * puts events in, and is told when there is room again.
  */
-import { Fifo, KvdError } from '@kvd/protocol';
+import { checkNoOptions, Fifo, KvdError } from '@kvd/protocol';
 import type { Portion } from './watch-position.js';
 import { WatchEvent } from './watch-event.js';
 import { WatchReader } from './watch-reader.js';
@@ -112,11 +112,13 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   /** Iterates over events as they were received together, with the revision of the batch before. */
   batches(): AsyncIterableIterator<WatchBatch> {
+    checkNoOptions('batches', arguments[0]);
     return this.reader(() => this.takeBatch());
   }
 
   /** Ends the watch. The loop ends after the events that wait. */
   close(): void {
+    checkNoOptions('close', arguments[0]);
     this.end(null);
   }
 

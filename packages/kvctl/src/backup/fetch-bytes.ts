@@ -1,6 +1,6 @@
 /** Asks a replica for a backup (GET /v1/snapshot) or its log (GET /v1/log), and yields the bytes as they arrive. */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { readErrorJson, whyNoKvd } from '@kvd/protocol';
+import { errorMessage, readErrorJson, whyNoKvd } from '@kvd/protocol';
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { unavailable } from '../errors.js';
@@ -58,7 +58,7 @@ export async function* fetchBytes(
     for await (const bytes of response) yield bytes as Buffer;
   } catch (error) {
     if (signal.aborted || error instanceof KvdError) throw error;
-    const why = error instanceof Error ? (whyNoKvd(error) ?? error.message) : String(error);
+    const why = error instanceof Error ? (whyNoKvd(error) ?? errorMessage(error)) : String(error);
     throw unavailable(`${address}: ${hasBytes ? 'it broke off: ' : ''}${why}`);
   } finally {
     request.destroy();

@@ -5,6 +5,7 @@
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
 import {
+  errorMessage,
   type JsonFields,
   KEY_BYTES_MAX,
   LEASE_TTL_MS_MAX,
@@ -361,9 +362,7 @@ export class EtcdGateway {
       return { statusCode: response.statusCode, text: await textOfStream(response) };
     } catch (error) {
       if (this.stop?.aborted) throw error;
-      const why = late.aborted
-        ? `no answer within ${TIMEOUT_MS / 1_000} s`
-        : whyNot((error as Error).message);
+      const why = late.aborted ? `no answer within ${TIMEOUT_MS / 1_000} s` : whyNot(errorMessage(error));
       throw unavailable(`${this.name}: ${why || 'no connection'}`);
     }
   }

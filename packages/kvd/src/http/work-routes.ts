@@ -96,7 +96,8 @@ function recordOf({ record }: StoredJob): JobRecord {
 /** Ends the worker's hold on the job. False: it has lost the job before. */
 function leave(queue: QueueCall, { id, claim }: StoredJob, leaving: Leaving): Promise<boolean> {
   const { keys } = queue;
-  return queue.commit(keys.whileHeld(id, claim, op.moveJob(keys.queue, id, leaving.to, leaving)));
+  const { to, ...options } = leaving;
+  return queue.commit(keys.whileHeld(id, claim, op.moveJob(keys.queue, id, to, options)));
 }
 
 interface Held {

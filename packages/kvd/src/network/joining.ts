@@ -3,10 +3,9 @@
  * talk to. The members themselves are in the log.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { foundingMembers, namesMembers } from '@kvd/protocol';
+import { errorMessage, foundingMembers, namesMembers } from '@kvd/protocol';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
 import type { PeerSaid } from '@kvd/transport';
-import { messageOf } from '../basics.js';
 import { describePeers, type Founder, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpAnswer, httpGet, NoTlsError } from './http-get.js';
@@ -113,7 +112,7 @@ export async function askAll(
     try {
       answers.set(address, await ask(address, certificates));
     } catch (error) {
-      tell(address, messageOf(error));
+      tell(address, errorMessage(error));
     }
   });
   await Promise.all(asked);

@@ -1,6 +1,6 @@
 /** Finds members that anybody could pose as: tokens are worth nothing while there are any. */
+import { errorMessage } from '@kvd/protocol';
 import { isIP } from 'node:net';
-import { messageOf } from '../basics.js';
 import { httpGet } from '../network/http-get.js';
 import { isLocalhost, isLoopback } from '../network/loopback.js';
 import { parseAddress, type PeerAddress } from '../options/addresses.js';
@@ -34,7 +34,7 @@ async function whyOpen(address: string): Promise<string> {
     const { text } = await httpGet(address, '/livez', ANSWER_MS);
     return text.includes(ONLY_TLS) ? '' : 'takes connections without TLS';
   } catch (error) {
-    return `does not answer: ${messageOf(error)}`;
+    return `does not answer: ${errorMessage(error)}`;
   }
 }
 

@@ -9,6 +9,7 @@ import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
 import { bool, uint, word } from '../msgpack/codec.js';
 import { queuePrefix } from '../queues.js';
 import { newKey } from '../rights/need.js';
+import { checkOptionNames } from '../text/option-names.js';
 import { bounded, checkId, jobId, readName } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
@@ -59,8 +60,10 @@ const result: ResultDescription<JobMoved> = {
   hasChanged: ({ moved }) => moved,
 };
 
+const OPTIONS = ['claim', 'delayMs', 'keepMs', 'value'] as const;
+
 function make(queue: string, id: string, to: JobTarget, options?: MoveJobOptions): MoveJob {
-  const { claim = 0, delayMs = 0, keepMs = 0, value } = options ?? {};
+  const { claim = 0, delayMs = 0, keepMs = 0, value } = checkOptionNames('moveJob', options ?? {}, OPTIONS);
   checkName('queue', queue);
   checkId(id);
   if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'the id of a job has at least one character');

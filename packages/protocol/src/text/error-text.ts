@@ -8,6 +8,8 @@ import { inspect } from 'node:util';
 const ERRORS_MAX = 12;
 /** Characters kept of a message that has causes or is one, so that a long message does not push out the others. */
 const MESSAGE_LENGTH_MAX = 1_000;
+/** A chain may be a cycle, or be made by a getter. */
+const CHAIN_LINKS_MAX = 100_000;
 const UNREADABLE = 'an error that cannot be described';
 
 /** The message of an error, followed by those of its causes: `fetch failed: connect ECONNREFUSED 127.0.0.1:80`. */
@@ -55,7 +57,7 @@ function describe(thrown: unknown, seen: Set<unknown>): string {
   for (const cause of causesOf(thrown)) {
     if (seen.has(cause)) continue;
     if (seen.size >= ERRORS_MAX) {
-      causes.push('…');
+      causes.push(`… ${shorten(ownMessage(rootOf(cause)))}`);
       break;
     }
     const text = describe(cause, seen);
@@ -67,6 +69,14 @@ function describe(thrown: unknown, seen: Set<unknown>): string {
     return isOutermost ? text : shorten(text);
   }
   return own === '' ? causes.join('; ') : `${shorten(own)}: ${causes.join('; ')}`;
+}
+
+/** The end of a chain of causes that is too long to describe. */
+function rootOf(thrown: unknown): unknown {
+  let root = thrown;
+  for (let links = 0; links < CHAIN_LINKS_MAX && isError(root) && root.cause !== undefined; links += 1)
+    root = root.cause;
+  return root;
 }
 
 function ownMessage(thrown: unknown): string {
@@ -83,7 +93,7 @@ function ownMessage(thrown: unknown): string {
 function causesOf(thrown: unknown): readonly unknown[] {
   if (!isError(thrown)) return [];
   const { cause, errors, error, suppressed } = thrown as unknown as Record<string, unknown>;
-  const aggregated: readonly unknown[] = Array.isArray(errors) ? errors.slice(0, ERRORS_MAX) : [];
+  const aggregated: readonly unknown[] = Array.isArray(errors) ? errors.slice(0, ERRORS_MAX + 1) : [];
   const disposal = thrown.name === 'SuppressedError' ? [error, suppressed] : [];
   return [...aggregated, ...disposal, cause].filter((each) => each !== undefined && each !== null);
 }

@@ -117,7 +117,7 @@ export const QUEUE: Rows = {
     run: late(queue, 'queueRetry'),
   }),
   'queue drop <name> <id>': command({
-    about: 'delete a failed job',
+    about: 'delete a failed or finished job',
     uses: CHANGES,
     has: { name, id },
     run: late(queue, 'queueDrop'),

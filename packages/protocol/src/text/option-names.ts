@@ -1,0 +1,46 @@
+/** Refuses options that a call does not have, in the client, kvd/replica and kvd/test. All throw KVD_BAD_REQUEST. */
+import { KvdError } from '../errors.js';
+
+const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
+
+/** Returns the options, after refusing anything but an object with these names. */
+export function checkOptionNames<T extends object>(
+  call: string,
+  options: T,
+  names: readonly (keyof T & string)[],
+): T {
+  if (typeof options !== 'object' || options === null)
+    throw bad(`${call} takes its options as an object, such as { ${names[0]}: … }`);
+  const unknown = Object.keys(options).find((name) => !(names as readonly string[]).includes(name));
+  if (unknown === undefined) return options;
+  throw bad(`${call} has no option '${unknown}'; it has ${names.join(', ')}`);
+}
+
+/** For a call without options. `argument` is the one after its last parameter. */
+export function checkNoOptions(call: string, argument: unknown): void {
+  const [name] = isPlainObject(argument) ? Object.keys(argument) : [];
+  if (name !== undefined) throw bad(`${call} has no option '${name}'; it has none`);
+}
+
+/**
+ * Reads the options of a close() or stop(), and returns the timeout in ms. Infinity: there is none. A negative time counts
+ * as 0, because programs compute it from a deadline.
+ */
+export function closeTimeoutOf(call: string, options: unknown): number {
+  // As a listener, such a method gets an event, an error, or the name of a signal.
+  if (!isPlainObject(options) && !hasTimeout(options)) return Number.POSITIVE_INFINITY;
+  const { timeoutMs = Number.POSITIVE_INFINITY } = checkOptionNames(call, options, ['timeoutMs']);
+  if (typeof timeoutMs === 'number' && !Number.isNaN(timeoutMs)) return Math.max(0, timeoutMs);
+  throw bad('timeoutMs: a number of ms is expected');
+}
+
+function hasTimeout(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null && 'timeoutMs' in value;
+}
+
+/** Also true for one of another realm. */
+function isPlainObject(value: unknown): value is Record<string, unknown> {
+  if (typeof value !== 'object' || value === null) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
