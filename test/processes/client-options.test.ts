@@ -4,6 +4,7 @@
  */
 import dns from 'node:dns';
 import { readFileSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { compare, connect, type Job, op } from '@kvd/client';
 import { startReplica } from '@kvd/embed';
@@ -282,8 +283,12 @@ t.test('a host with two addresses that both refuse is not reported without a rea
   const addresses = ['127.0.0.1', '127.0.0.2'].map((address) => ({ address, family: 4 }));
   const lookup = (...given: unknown[]): void => process.nextTick(given.at(-1) as () => void, null, addresses);
   const { lookup: real } = dns;
-  Reflect.set(dns, 'lookup', lookup);
-  t.teardown(() => Reflect.set(dns, 'lookup', real));
+  const install = (replacement: unknown): void => {
+    Reflect.set(dns, 'lookup', replacement);
+    syncBuiltinESMExports();
+  };
+  install(lookup);
+  t.teardown(() => install(real));
   await t.rejects(connect({ endpoints: `two.test:${port}`, failFast: true }), {
     message: /ECONNREFUSED 127\.0\.0\.1.*127\.0\.0\.2/,
   });

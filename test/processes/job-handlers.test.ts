@@ -156,6 +156,56 @@ t.test(
   },
 );
 
+t.test('each step is written once, and steps of more than 1 MiB in all are resumed', async (t) => {
+  const fromRevision = (await kv.revision()) + 1;
+  let calls = 0;
+  const view = await runJob(async (job) => {
+    const lengths = [];
+    for (const letter of 'abc') {
+      lengths.push((await job.step('part', () => ((calls += 1), letter.repeat(400_000)))).length);
+      await job.setProgress(letter);
+    }
+    return job.attempt === 1 ? down() : lengths;
+  });
+  t.match(view, { result: [400_000, 400_000, 400_000], attempt: 2, progress: 'c' });
+  t.equal(calls, 3);
+  let bytes = 0;
+  for await (const { events } of kv.history({ prefix: `kvd/queue/job-${queues}/`, fromRevision }))
+    for (const { value } of events) bytes += value?.length ?? 0;
+  t.ok(bytes > 1_200_000 && bytes < 1_210_000, `${bytes} bytes were written`);
+});
+
+t.test('steps that a worker of 0.4.0 left in the notes survive new steps and progress', async (t) => {
+  const queue = kv.queue('legacy');
+  await queue.add(null, { id: 'a', attempts: 4, backoffMs: 0 });
+  await kv.put('kvd/queue/legacy/notes/a', '{"progress":0,"steps":{"charge":"old"}}');
+  let notes: unknown;
+  const worker = queue.work(async (job) => {
+    const results = [await job.step('charge', () => 'again'), await job.step('pack', () => job.attempt)];
+    await job.setProgress(job.attempt);
+    notes = (await kv.get('kvd/queue/legacy/notes/a'))?.json();
+    return job.attempt < 3 ? down() : results;
+  });
+  t.strictSame(await queue.result('a'), ['old', 1]);
+  t.strictSame(notes, { progress: 3, steps: { charge: 'old' } });
+  await worker.close();
+});
+
+t.test('release({ delayMs }) delays the job without using an attempt, awaited or not', async (t) => {
+  const queue = kv.queue('released');
+  const attempts: number[] = [];
+  const worker = queue.work(async (job) => {
+    await t.rejects(job.release({ delayMs: Number.NaN }), { code: 'KVD_BAD_REQUEST' });
+    if (attempts.push(job.attempt) === 1) await job.release({ delayMs: 20.5 });
+    else void job.release({ delayMs: 3_600_000 });
+  });
+  await queue.add(null, { id: 'a', attempts: 1 });
+  await until('the long delay', async () => ((await queue.get('a'))?.startMs ?? 0) > Date.now() + 3_000_000);
+  t.match(await queue.get('a'), { state: 'delayed', attempt: 0 });
+  t.strictSame(attempts, [1, 1]);
+  await worker.close();
+});
+
 t.test('the first line of a stored error names its causes', async (t) => {
   const refused = Object.assign(new Error('no connection'), { code: 'ECONNREFUSED' });
   const thrown = new TypeError('x'.repeat(5_000), { cause: new AggregateError([refused, 'too slow']) });

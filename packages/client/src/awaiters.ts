@@ -16,12 +16,14 @@ export function newTaskName(): string {
 }
 
 /** Runs `work` in a function with this name, which then appears in the stack trace of everything that it awaits. */
-export function runNamedTask(name: string, work: () => Promise<void>): Promise<void> {
+export function runNamedTask(name: string, work: () => unknown): Promise<unknown> {
   const named = {
-    async [name](): Promise<void> {
-      await work();
+    async [name](): Promise<unknown> {
+      // Without this await, the function would leave the stack trace.
+      const result = await work();
+      return result;
     },
-  }[name] as () => Promise<void>;
+  }[name] as () => Promise<unknown>;
   return named();
 }
 

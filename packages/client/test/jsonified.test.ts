@@ -1,16 +1,7 @@
 /** The types of job data and step results agree with what JSON makes of them. The compiler checks most of this file. */
 import { JsonText, writeJson } from '@kvd/protocol';
 import t from 'tap';
-import type {
-  FailedJob,
-  Job,
-  JobView,
-  Jsonified,
-  Queue,
-  Schedule,
-  StepResult,
-  Worker,
-} from '../src/index.js';
+import type { FailedJob, Job, JobView, Jsonified, Queue, Schedule, StepResult, Worker } from '@kvd/client';
 
 type Same<A, B> = (<X>() => X extends A ? 1 : 2) extends <X>() => X extends B ? 1 : 2 ? true : false;
 type Holds<Checks extends readonly true[]> = Checks;

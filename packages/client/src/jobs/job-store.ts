@@ -4,13 +4,18 @@
  *
  * From cluster version 7 on, each step is a key of its own. Below it, all steps are in the key `notes/ID`, with the progress.
  */
-import { KvdError, type QueueKeys, type TxnOperation, VALUE_BYTES_MAX } from '@kvd/protocol';
+import {
+  JOB_STEPS_MAX,
+  KvdError,
+  type QueueKeys,
+  STRICT_QUEUES_LEVEL,
+  type TxnOperation,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
 import { op } from '../txn.js';
 import { recordIn } from './job-view.js';
 import type { Operations } from './operations.js';
 import { persist, PRESENT } from './persist.js';
-
-const JOB_STEPS_MAX = 10_000;
 
 /** The notes as a replica delivers them with a job. */
 export interface Notes {
@@ -74,7 +79,19 @@ export class JobStore {
    * @throws KvdError KVD_TOO_LARGE: they can never be stored
    */
   saveSteps(steps: StepResults): Promise<void> {
-    return this.enqueue(() => this.writeNotes(this.storedProgress, steps));
+    return this.enqueue(async () => {
+      const { keys, clusterVersion } = this.context;
+      // A job that has step keys proves that the cluster has them.
+      if (clusterVersion < STRICT_QUEUES_LEVEL && this.stepKeys === 0)
+        return this.writeNotes(this.storedProgress, steps);
+      if (this.stepKeys + steps.size > JOB_STEPS_MAX) throw tooManySteps();
+      const puts = [...steps].map(([name, result], i) => {
+        const value = `{"name":${JSON.stringify(name)},"result":${result}}`;
+        return op.put(keys.step(this.id, this.stepKeys + i + 1), checkSize('it takes', value));
+      });
+      await this.commit(puts);
+      this.stepKeys += puts.length;
+    });
   }
 
   /** Resolves when this progress or a later one is stored. */
@@ -134,7 +151,13 @@ export class JobStore {
   }
 
   private async scanSteps(): Promise<StepResults> {
-    return this.readInlineSteps();
+    const { kv, keys } = this.context;
+    const steps = new Map(await this.readInlineSteps());
+    for await (const entry of kv.scan({ ...PRESENT, prefix: keys.steps(this.id) })) {
+      const { name, result = null } = recordIn<{ name: string; result?: unknown }>(entry);
+      steps.set(name, JSON.stringify(result));
+    }
+    return steps;
   }
 }
 

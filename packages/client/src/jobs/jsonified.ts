@@ -5,10 +5,19 @@ import type { JsonText } from '@kvd/protocol';
  * What a value of type `T` is after it was stored as JSON and read again: a `Date` is a string, and any other object with
  * `toJSON()` is what that returns. A type without such objects stays as it is. In generic code it is assignable to `T`.
  */
-export type Jsonified<T> = [Required<T>, Flag<HasToJson<T>>] extends [unknown, [infer Known]] ? (unknown extends Known ? never : Converted<T>) : T;
+export type Jsonified<T> = [Required<T>, Flag<HasToJson<T>>] extends [unknown, [infer Known]]
+  ? unknown extends Known
+    ? never
+    : Converted<T>
+  : T;
 
 /** What `job.step()` resolves with when its function returns `T`: as `Jsonified`, and `undefined` becomes `null`. */
-export type StepResult<T> = Flag<IsUndefined<T>> extends [infer Known] ? (unknown extends Known ? never : NullForUndefined<Jsonified<T>>) : Jsonified<T>;
+export type StepResult<T> =
+  Flag<IsUndefined<T>> extends [infer Known]
+    ? unknown extends Known
+      ? never
+      : NullForUndefined<Jsonified<T>>
+    : Jsonified<T>;
 
 // Two details above keep generic programs compiling; jsonified.test.ts checks both.
 // - While T is a type parameter, the compiler takes `Known` for unknown. The first branch is then never, so the whole type is

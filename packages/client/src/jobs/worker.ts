@@ -48,6 +48,8 @@ export interface WorkOptions<Data = unknown> {
 
 /** The work on one job, from its delivery to the end of `onFailed`. */
 interface Task<Data> {
+  /** The program's callbacks run under this name, by which close() recognizes its caller. */
+  readonly name: string;
   done: Promise<void>;
   job?: Job<Data>;
   /** Its handler or `onFailed` awaits close(), so that call cannot wait for it. */
@@ -268,18 +270,14 @@ export class Worker<Data = unknown> {
 
   private begin(employer: Employer, given: GivenJob): void {
     const name = newTaskName();
-    const task: Task<Data> = { done: Promise.resolve() };
+    const task: Task<Data> = { name, done: Promise.resolve() };
     this.tasks.set(name, task);
-    task.done = runNamedTask(name, async () => {
-      try {
-        await this.doJob(employer, given, task);
-      } catch (error) {
+    task.done = this.doJob(employer, given, task)
+      .catch(async (error: unknown) => {
         // Otherwise the job would stay with this worker for ever.
         if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end(error);
-      } finally {
-        this.tasks.delete(name);
-      }
-    });
+      })
+      .finally(() => this.tasks.delete(name));
   }
 
   /** A job that was too large to come with others. Undefined: it was cancelled. */
@@ -302,19 +300,26 @@ export class Worker<Data = unknown> {
     this.jobs.set(job, given.claim);
     task.job = job;
     try {
-      await (problem === undefined ? this.attempt(job, employer, given) : this.fail(job, problem));
+      await (problem === undefined
+        ? this.attempt(job, employer, given, task)
+        : this.fail(job, problem, task));
     } finally {
       this.jobs.delete(job);
     }
   }
 
-  private async attempt(job: Job<Data>, employer: Employer, given: GivenJob): Promise<void> {
+  private async attempt(
+    job: Job<Data>,
+    employer: Employer,
+    given: GivenJob,
+    task: Task<Data>,
+  ): Promise<void> {
     let returned: unknown;
     try {
-      const run = (): Promise<unknown> => this.runInTurn(job, employer, given.claim);
+      const run = (): Promise<unknown> => this.runInTurn(job, employer, given.claim, task);
       returned = await (isIsolated(given) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
     } catch (error) {
-      return error === this.givenUp ? job.release() : this.fail(job, error);
+      return error === this.givenUp ? job.release() : this.fail(job, error, task);
     }
     await job.end(returned, (why) => {
       if (!this.hasWarnedOfResult)
@@ -324,7 +329,12 @@ export class Worker<Data = unknown> {
   }
 
   /** Runs the handler once fewer than `concurrency` do. */
-  private async runInTurn(job: Job<Data>, employer: Employer, claim: number): Promise<unknown> {
+  private async runInTurn(
+    job: Job<Data>,
+    employer: Employer,
+    claim: number,
+    task: Task<Data>,
+  ): Promise<unknown> {
     if (this.handlers < this.options.concurrency) this.handlers += 1;
     else await new Promise<void>((resolve) => this.turns.push(resolve));
     try {
@@ -334,7 +344,8 @@ export class Worker<Data = unknown> {
         await shift.starts.report(claim).catch((error: unknown) => shift.end(error));
         if (job.signal.aborted) throw this.givenUp;
       }
-      return await job.run(this.handler);
+      const { handler } = this;
+      return await job.run(() => runNamedTask(task.name, () => handler(job)));
     } finally {
       const next = this.turns.shift();
       if (next === undefined) this.handlers -= 1;
@@ -342,13 +353,13 @@ export class Worker<Data = unknown> {
     }
   }
 
-  private async fail(job: Job<Data>, error: unknown): Promise<void> {
+  private async fail(job: Job<Data>, error: unknown, task: Task<Data>): Promise<void> {
     if (!(await job.fail(error))) return;
     const { onFailed } = this.options;
     try {
       if (onFailed === undefined)
         warn(`job '${job.id}' of queue '${this.place.keys.queue}' has failed`, error);
-      else await onFailed(job, error);
+      else await runNamedTask(task.name, () => onFailed(job, error));
     } catch (thrown) {
       warn(`onFailed has failed for job '${job.id}'`, thrown);
     }
