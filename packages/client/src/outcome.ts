@@ -80,6 +80,8 @@ function toApplied(result: CommandResult): AppliedResult {
     case 'lease':
     case 'done':
       return result;
+    case 'applied':
+      return { type: 'done' };
     default:
       throw new KvdError('KVD_INTERNAL', `an operation with a result of type '${result.type}'`, 'not-done');
   }

@@ -55,6 +55,35 @@ test('revisions', async (t) => {
     );
   });
 
+  await t.test('of concurrent compactions at one revision, exactly one succeeds', async (t) => {
+    for (let round = 0; round < 5; round += 1) {
+      const revision = await leader.put('noise');
+      const answers = await Promise.all(
+        [...members, ...members].map((member) => member.post('kv/compaction', { revision })),
+      );
+      t.strictSame(answers.map(({ header, message }) => header?.revision ?? message ?? '').toSorted(), [
+        String(revision),
+        ...Array<string>(5).fill(COMPACTED),
+      ]);
+    }
+  });
+
+  await t.test('the header of a grant is below the first write that uses the lease', async (t) => {
+    for (let lease = 1; lease <= 10; lease += 1) {
+      const writes: number[] = [];
+      const write = async (): Promise<void> => {
+        const { header } = await leader.post('kv/put', { key: base64('leased'), lease });
+        if (header !== undefined) writes.push(Number(header.revision));
+      };
+      let granted = 0;
+      await during(4, write, async () => {
+        granted = revisionOf(await follower.post('lease/grant', { ID: lease, TTL: 600 }));
+        await write();
+      });
+      t.equal(granted, Math.min(...writes) - 1);
+    }
+  });
+
   await t.test('the header of a campaign names the revision that wrote its value', async (t) => {
     const { ID: lease } = await follower.post('lease/grant', { TTL: 600 });
     const campaign = (value: string): Promise<Json> =>

@@ -132,6 +132,16 @@ const plainCommand: fc.Arbitrary<Command> = fc.oneof(
       record({ type: ofType('expire-leases'), leases: fc.array(uint, { maxLength: 256 }) }),
       record({ type: ofType('compact'), revision: uint }),
       record({ type: ofType('compact-programs'), revision: uint }),
+      record({
+        type: ofType('guarded'),
+        origin,
+        historyFrom: uint,
+        authRevision: uint,
+        command: fc.oneof(
+          record({ type: ofType('compact'), revision: uint }),
+          mutation.filter((each) => each.type === 'txn' || each.type === 'lease-grant'),
+        ),
+      }),
       record({ type: ofType('outcome'), session: id, sequence: id }),
       record({ type: ofType('keyed-outcome'), idempotencyKey: bytes(1, 256) }),
     ),
@@ -167,6 +177,7 @@ const appliedResult: fc.Arbitrary<CommandResult> = fc.oneof(
   record({ type: ofType('deleted'), revision: uint, deleted: uint }),
   record({ type: ofType('session'), session: uint }),
   record({ type: ofType('done') }),
+  record({ type: ofType('applied'), revision: uint, lease: uint }),
   record({ type: ofType('error'), code: fc.constantFrom(...ERROR_CODES), message: text }),
   record({
     type: ofType('txn'),

@@ -76,6 +76,16 @@ const COMMANDS = {
   'lease-keep-alive': [{ type: 'lease-keep-alive', lease: 80 }, 'admin'],
   'expire-leases': [{ type: 'expire-leases', leases: [70] }, EVERYBODY],
   compact: [{ type: 'compact', revision: 1 }, 'admin'],
+  guarded: [
+    {
+      type: 'guarded',
+      origin: NO_ORIGIN,
+      historyFrom: 1,
+      authRevision: 0,
+      command: { type: 'compact', revision: 1 },
+    },
+    'admin',
+  ],
   'compact-programs': [{ type: 'compact-programs', revision: 1 }, 'admin'],
   'set-retention': [{ type: 'set-retention', origin: NO_ORIGIN, keepRevisions: 1, keepMs: 1 }, 'admin'],
   'tend-queues': [{ type: 'tend-queues', queues: ['a'], times: [] }, 'admin'],

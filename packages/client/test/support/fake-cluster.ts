@@ -115,6 +115,7 @@ export class FakeCluster {
       case 'expire-leases':
       case 'tend-queues':
       case 'compact-programs':
+      case 'guarded':
       case 'asked':
         return { type: 'error', code: 'KVD_BAD_REQUEST', message: 'not here' };
       default:

@@ -121,7 +121,16 @@ async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outc
     const judge = new ConditionJudge(caller, await presentRevision(caller), 'linearizable');
     const path = await judge.pathOf(request);
     const writes = writesOf(operationsOf(path), judge.kept);
-    const { succeeded, revision, results } = await transact(caller, judge, writes.operations);
+    // If a revision that was read is compacted first, this fails, and so does the next attempt when it reads it.
+    const revisions = [...judge.past.values()].map((found) => found.revision);
+    const preconditions = revisions.length > 0 ? { historyFrom: Math.min(...revisions) + 1 } : undefined;
+    const { succeeded, revision, results } = await transact(
+      caller,
+      judge,
+      writes.operations,
+      [],
+      preconditions,
+    );
     if (succeeded) return { path, revision, past: judge.past, ...writes.outcomeOf(results) };
   }
   throw status('timedOut');

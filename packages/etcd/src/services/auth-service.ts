@@ -32,7 +32,7 @@ import {
 } from '../codec/message.js';
 import { isEmpty, type KeyRange, NO_BYTES, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { read } from '../kv/reads.js';
-import { type Change, change } from '../kv/writes.js';
+import { changeAtRevision, type GuardableChange } from '../kv/writes.js';
 import { Done, Empty, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { forAll, unary } from './method.js';
@@ -59,7 +59,7 @@ export const AUTH = [
     const { enabled } = await readRights(caller, true);
     const reason = enabled ? null : await ports.whyRightsAreWorthless();
     if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
-    await changeRights(caller, { type: 'auth-resume' }, (report) => {
+    return changeRights(caller, { type: 'auth-resume' }, (report) => {
       const root = userIn(report, ROOT_USER);
       if (root === undefined) return 'rootUserNotFound';
       if (!root.rights.admin && !hasRole(root, ROOT_ROLE)) return 'rootRoleNotFound';
@@ -79,7 +79,7 @@ export const AUTH = [
       async (caller) => {
         // After this read, the state here is as far as the leader's.
         const { enabled } = await readRights(caller, false);
-        return { enabled, authRevision: 1 + caller.ports.rightsChanges() };
+        return { enabled, authRevision: authRevisionOf(caller) };
       },
     ),
   ),
@@ -120,7 +120,7 @@ export const AUTH = [
       const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
       // It has no secret until `kvctl token rotate` makes one.
       const token = certificateIdOf(name);
-      await changeRights(
+      return changeRights(
         caller,
         { type: 'token-create', name, token, rights: NO_RIGHTS, more: NO_MORE, password },
         isNew,
@@ -156,7 +156,7 @@ export const AUTH = [
       const exists: Check = (report) => noUser(report, name);
       await checkRights(caller, exists);
       const password = await caller.ports.logins.newPassword(text, caller);
-      await changeRights(caller, { type: 'token-password', name, password }, exists);
+      return changeRights(caller, { type: 'token-password', name, password }, exists);
     },
   ),
   unary(
@@ -271,16 +271,39 @@ async function checkRights(caller: Caller, check: Check): Promise<void> {
 /**
  * Changes users or roles. etcd tells exactly why it refuses, so the rights are read before, and again if others have changed
  * them meanwhile.
+ *
+ * Apply makes the same checks, except those about the user root, which kvd does not know. A change that depends on these
+ * is applied only if nothing has changed since the read, and is otherwise checked again.
  */
-async function changeRights(caller: Caller, command: Change, check: Check): Promise<void> {
-  await checkRights(caller, check);
-  try {
-    await change(caller, command, 'done');
-  } catch (error) {
-    // After a time-out the change may have been done, and the check would find its own work.
-    if (error instanceof StatusError && !isStatus(error, 'timedOut')) await checkRights(caller, check);
-    throw error;
+async function changeRights(
+  caller: Caller,
+  command: GuardableChange,
+  check: Check,
+): Promise<DraftOf<typeof Done>> {
+  const endMs = performance.now() + caller.timeoutMs;
+  const concernsRoot =
+    command.type === 'auth-resume' ||
+    (command.type === 'token-revoke' && command.name === ROOT_USER) ||
+    (command.type === 'token-role' && command.name === ROOT_USER && !command.given);
+  for (;;) {
+    // Taken before the read: if it still holds at apply, the read has seen exactly that state.
+    const authRevision = concernsRoot ? authRevisionOf(caller) : 0;
+    await checkRights(caller, check);
+    try {
+      const { revision } = await changeAtRevision(caller, command, { authRevision });
+      return { header: caller.headers.at(revision) };
+    } catch (error) {
+      // After a time-out the change may have been done, and the check would find its own work.
+      if (!(error instanceof StatusError) || isStatus(error, 'timedOut')) throw error;
+      await checkRights(caller, check);
+      if (!concernsRoot || authRevision === authRevisionOf(caller) || performance.now() >= endMs) throw error;
+    }
   }
+}
+
+/** Counts the changes of users and roles that this replica has applied, from 1. */
+function authRevisionOf({ ports }: Caller): number {
+  return 1 + ports.rightsChanges();
 }
 
 function userIn({ tokens }: AuthReport, name: string): ReportedToken | undefined {

@@ -1,12 +1,12 @@
 /** The service KV. */
-import { rangeOfKey } from '@kvd/protocol';
+import { rangeOfKey, type Revision } from '@kvd/protocol';
 import { define, type DraftOf, whole } from '../codec/message.js';
 import { rangeStream } from '../kv/range-stream.js';
 import { keyValue, range } from '../kv/range.js';
 import { isEmpty, isOneKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { checkReadable, presentRevision, readKey, readLimits, readRange } from '../kv/reads.js';
 import { checkPut, keepsSomething, txn } from '../kv/txn.js';
-import { change, readAfterChange, repeatable, transact } from '../kv/writes.js';
+import { change, guarded, hasGuards, readAfterChange, repeatable, transact } from '../kv/writes.js';
 import {
   DeleteRangeRequest,
   DeleteRangeResponse,
@@ -44,23 +44,32 @@ export const KV = [
     deleteRange,
   ),
   unary('etcdserverpb.KV/Txn', '/v3/kv/txn', TxnRequest, TxnResponse, txn),
-  // Unlike kvd, etcd refuses a revision that is compacted already. Its clients use that to learn which of them was first.
   unary(
     'etcdserverpb.KV/Compact',
     '/v3/kv/compaction',
     define({ revision: whole(1) }),
     Done,
-    async (caller, request) => {
-      const present = await readLimits(caller, SMALLEST_KEY);
-      const revision = kvdRevision(request.revision);
-      if (revision > present.revision) throw status('futureRevision');
-      if (revision > present.compactRevision) await repeatable(caller, { type: 'compact', revision }, 'done');
-      // A new etcd can be compacted up to its first revision, where there is nothing to compact.
-      else if (present.compactRevision > 0) throw status('compacted');
-      return { header: caller.headers.at(present.revision) };
-    },
+    async (caller, { revision }) => ({
+      header: caller.headers.at(await compact(caller, kvdRevision(revision))),
+    }),
   ),
 ];
+
+/**
+ * Unlike kvd, etcd refuses a revision that is compacted already. Its clients use that to learn which of them was first.
+ * Returns the current revision.
+ */
+async function compact(caller: Caller, revision: Revision): Promise<Revision> {
+  const command = { type: 'compact', revision } as const;
+  if (revision > 0 && hasGuards(caller))
+    return (await change(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
+  const present = await readLimits(caller, SMALLEST_KEY);
+  if (revision > present.revision) throw status('futureRevision');
+  if (revision > present.compactRevision) await repeatable(caller, command, 'done');
+  // A new etcd can be compacted up to its first revision, where there is nothing to compact.
+  else if (present.compactRevision > 0) throw status('compacted');
+  return present.revision;
+}
 
 export async function put(caller: Caller, request: PutRequest): Promise<DraftOf<typeof PutResponse>> {
   checkPut(request);

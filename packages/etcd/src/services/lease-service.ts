@@ -2,7 +2,7 @@
 import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
 import { bool, define, type Int64, int64, manyBytes, messages, whole } from '../codec/message.js';
 import { checkReadable, read } from '../kv/reads.js';
-import { change, repeatable } from '../kv/writes.js';
+import { change, changeAtRevision, repeatable } from '../kv/writes.js';
 import { ById, Done, Empty, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { leaseIdOf, leaseNumberOf } from './identity.js';
@@ -26,8 +26,8 @@ export const LEASES = [
       const ttlMs = Math.max(TTL, TTL_SECONDS_MIN) * SECOND_MS;
       if (ttlMs > LEASE_TTL_MS_MAX) throw status('leaseTtlTooLarge');
       const chosen = ID === 0 ? {} : { id: BigInt(ID) };
-      const { lease } = await change(caller, { type: 'lease-grant', ttlMs, ...chosen }, 'lease');
-      return { ID: ID === 0 ? lease : ID, TTL: ttlMs / SECOND_MS };
+      const { lease, revision } = await changeAtRevision(caller, { type: 'lease-grant', ttlMs, ...chosen });
+      return { header: caller.headers.at(revision), ID: ID === 0 ? lease : ID, TTL: ttlMs / SECOND_MS };
     },
   ),
   unary('etcdserverpb.Lease/LeaseRevoke', '/v3/lease/revoke', ById, Done, async (caller, { ID }) => {

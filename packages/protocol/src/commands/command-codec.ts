@@ -38,6 +38,7 @@ import {
   checkSize,
   checkText,
   checkTtl,
+  GUARDABLE_TYPES,
   keyCodec,
   readIdempotencyKey,
   readKey,
@@ -46,11 +47,12 @@ import {
   valueCodec,
   writeOrigin,
 } from './command-fields.js';
-import type { Command, Origin, ScheduleTime, TxnCommand } from './commands.js';
+import type { Command, GuardableCommand, Origin, ScheduleTime, TxnCommand } from './commands.js';
 import { leaseIdCodec } from './lease-id.js';
 import { jobId } from '../operations/enqueue.js';
 import { journalName, nameCodec } from '../journals.js';
 import {
+  GUARDS_LEVEL,
   HISTORY_LEVEL,
   IDENTITY_LEVEL,
   JOBS_LEVEL,
@@ -293,6 +295,12 @@ const TYPES: readonly (CommandType | undefined)[] = [
     { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdate },
     QUOTAS_LEVEL,
   ),
+  type(
+    'guarded',
+    'session',
+    { origin, historyFrom: uint('revision'), authRevision: uint('auth revision'), command: guardable() },
+    GUARDS_LEVEL,
+  ),
 ];
 /** The number of the newest form of a command, which can say the most. */
 const newest = (name: Command['type']): number => TYPES.findLastIndex((each) => each?.name === name);
@@ -316,13 +324,17 @@ const writer = new MsgpackWriter();
  */
 export function encodeCommand(command: Command): Uint8Array {
   const number = numberOf(command);
-  const { fields: codecOf } = TYPES[number] as CommandType;
   writer.begin(payloadBytes(command) + OVERHEAD_BYTES);
-  writer.array(1 + codecOf.width);
-  writer.uint(number);
-  codecOf.write(writer, command);
+  writeCommand(writer, number, command);
   checkLength(writer.length);
   return writer.finish();
+}
+
+function writeCommand(out: MsgpackWriter, number: number, command: Command): void {
+  const { fields } = TYPES[number] as CommandType;
+  out.array(1 + fields.width);
+  out.uint(number);
+  fields.write(out, command);
 }
 
 /**
@@ -420,6 +432,8 @@ function payloadBytes(command: Command): number {
       return OUTER_BYTES_MAX + command.command.length;
     case 'txn':
       return txnBytesHint(command);
+    case 'guarded':
+      return OVERHEAD_BYTES + payloadBytes(command.command);
     default:
       return 0;
   }
@@ -459,6 +473,26 @@ function inner(...refused: readonly Command['type'][]): Codec<Uint8Array> {
       const bytes = readInner(reader, refused);
       decodeCommand(bytes);
       return bytes;
+    },
+  );
+}
+
+/** The command inside a guarded one, as a nested array. It must not need a higher level than the guard does. */
+function guardable(): Codec<GuardableCommand> {
+  const check = ({ name, level }: CommandType): void => {
+    if (level > GUARDS_LEVEL || !GUARDABLE_TYPES.some((each) => each === name))
+      throw new KvdError('KVD_BAD_REQUEST', `a ${name} command cannot be guarded`);
+  };
+  return codec(
+    (out, command) => {
+      const number = numberOf(command);
+      check(TYPES[number] as CommandType);
+      writeCommand(out, number, command);
+    },
+    (reader) => {
+      const found = readType(reader);
+      check(found);
+      return found.fields.read(reader) as GuardableCommand;
     },
   );
 }

@@ -15,6 +15,22 @@ import { type Codec, codec } from '../msgpack/codec.js';
 import type { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import type { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 
+/** The commands that may be inside a guarded one. None of them contains another command. */
+export const GUARDABLE_TYPES = [
+  'txn',
+  'compact',
+  'lease-grant',
+  'token-create',
+  'token-password',
+  'token-role',
+  'token-revoke',
+  'role-create',
+  'role-delete',
+  'role-grant',
+  'auth-resume',
+  'auth-disable',
+] as const;
+
 /** The origin of a command without a session. */
 export const NO_ORIGIN: Origin = { session: 0, sequence: 0, lowestUnanswered: 0 };
 

@@ -13,6 +13,7 @@ import type {
   TokenId,
   TokenRights,
 } from '../rights/tokens.js';
+import type { GUARDABLE_TYPES } from './command-fields.js';
 import type { LeaseId, Origin, Revision, SessionId } from './parts.js';
 
 export type * from './parts.js';
@@ -74,6 +75,23 @@ export interface TxnCommand {
   readonly failure: readonly TxnOperation[];
 }
 
+/**
+ * Applies `command` once, under this origin, if the preconditions hold at its place in the log. The result is that of a
+ * transaction, or else `applied`. The etcd API uses it, where errors and headers must be exact.
+ */
+export interface GuardedCommand {
+  readonly type: 'guarded';
+  readonly origin: Origin;
+  /** Fails with KVD_COMPACTED if the compact revision is at or above this one. 0: no precondition. */
+  readonly historyFrom: Revision;
+  /** Fails with KVD_CONDITION_FALSE unless users and roles have changed exactly this often, plus one. 0: no precondition. */
+  readonly authRevision: number;
+  /** An origin of its own is ignored. */
+  readonly command: GuardableCommand;
+}
+
+export type GuardableCommand = Extract<UnguardedCommand, { readonly type: (typeof GUARDABLE_TYPES)[number] }>;
+
 export interface ScheduleTime {
   readonly queue: string;
   readonly id: string;
@@ -82,7 +100,9 @@ export interface ScheduleTime {
   readonly nextMs: number;
 }
 
-export type Command =
+export type Command = UnguardedCommand | GuardedCommand;
+
+type UnguardedCommand =
   /** `principal`: who makes the session's changes, for the history. */
   | { readonly type: 'open-session'; readonly principal?: string }
   | { readonly type: 'keep-alive'; readonly session: SessionId }
@@ -260,6 +280,8 @@ export type CommandResult =
       readonly results: readonly TxnOperationResult[];
     }
   | { readonly type: 'lease'; readonly lease: LeaseId; readonly ttlMs: number }
+  /** Of a guarded command that makes no revision: the current one, and the lease that it granted, or 0. */
+  | { readonly type: 'applied'; readonly revision: Revision; readonly lease: LeaseId }
   | { readonly type: 'outcome'; readonly outcome: OperationOutcome }
   /** The state has refused the command, which did nothing. */
   | { readonly type: 'error'; readonly code: ErrorCode; readonly message: string };

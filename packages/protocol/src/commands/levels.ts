@@ -71,5 +71,8 @@ export const QUOTAS_LEVEL = 6;
  */
 export const STRICT_QUEUES_LEVEL = 7;
 
+/** The level of guarded commands, whose preconditions are checked where they are applied. */
+export const GUARDS_LEVEL = 7;
+
 /** The highest level that this version understands. */
 export const LEVEL = 7;

@@ -79,6 +79,7 @@ const plainResults = {
     },
   ],
   lease: [7, { lease: uint('lease'), ttlMs: uint('time to live') }],
+  applied: [9, { revision, lease: uint('lease') }],
 } as const;
 
 /** A result that contains no other result. Only one level of nesting is allowed. */

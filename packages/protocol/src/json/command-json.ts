@@ -59,6 +59,8 @@ function summaryOf(command: Command): JsonFields {
       const who = principal === '' ? {} : { principal };
       return { ...commandSummary(command.command), ...who, ...(reason === '' ? {} : { reason }) };
     }
+    case 'guarded':
+      return { ...summaryOf(command.command), ...operation };
     case 'asked':
       return commandSummary(command.command);
     case 'lease-revoke':

@@ -86,6 +86,8 @@ export function resultJson(result: Exclude<CommandResult, { type: 'error' }>): J
     }
     case 'lease':
       return { lease: String(result.lease), ttlMs: result.ttlMs };
+    case 'applied':
+      return { revision: result.revision, ...(result.lease !== 0 && { lease: String(result.lease) }) };
     case 'outcome':
       return outcomeJson(result.outcome);
     case 'session':

@@ -43,6 +43,7 @@ const RULES: Rules = {
   'keyed-outcome': () => ANY_TOKEN,
   keyed: ({ command }) => [{ type: 'token' }, ...needsOfCommand(decodeCommand(command))],
   noted: ({ command }) => needsOfCommand(decodeCommand(command)),
+  guarded: ({ origin, command }) => [...ofSession(origin.session), ...needsOfCommand(command)],
   // Judged by the command in it. A client cannot send one.
   asked: ({ command }) => needsOfCommand(decodeCommand(command)),
   'token-create': () => ADMIN,

@@ -61,7 +61,8 @@ const STORING: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']
 /** The operations in both branches of a transaction; of another command, itself. */
 export function operationsOf(bytes: Uint8Array): readonly { readonly type: string }[] {
   try {
-    const command = decodeCommand(bytes);
+    const decoded = decodeCommand(bytes);
+    const command = decoded.type === 'guarded' ? decoded.command : decoded;
     if ('command' in command) return operationsOf(command.command);
     return command.type === 'txn' ? [...command.success, ...command.failure] : [command];
   } catch {

@@ -11,6 +11,7 @@ import {
   decodeCommand,
   type ErrorCode,
   IDEMPOTENCY_TTL_MS,
+  ETCD_LEVEL,
   IDENTITY_LEVEL,
   JOBS_LEVEL,
   levelOfCommand,
@@ -91,6 +92,7 @@ export class Reference {
   private level = 0;
   compactRevision = 0;
   private programsCompactRevision = 0;
+  private authRevision = 1;
   private readonly sessions = new Map<number, PlainSession>();
   private readonly kept = new Map<
     string,
@@ -302,6 +304,21 @@ export class Reference {
         this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: caller.owner });
         return { type: 'lease', lease, ttlMs };
       }
+      case 'guarded': {
+        const { origin, historyFrom, authRevision, command: inner } = command;
+        if (historyFrom !== 0 && this.compactRevision >= historyFrom) return error('KVD_COMPACTED');
+        if (authRevision !== 0 && this.authRevision !== authRevision) return error('KVD_CONDITION_FALSE');
+        const result =
+          inner.type === 'compact'
+            ? this.runPlain(inner, caller)
+            : this.mutate({ ...inner, origin }, caller, principal);
+        if (result.type === 'error' || result.type === 'txn') return result;
+        return {
+          type: 'applied',
+          revision: this.revision,
+          lease: result.type === 'lease' ? result.lease : 0,
+        };
+      }
       case 'lease-revoke':
         if (!this.leases.has(command.lease)) return error('KVD_LEASE_NOT_FOUND');
         return this.end(command.lease, note);
@@ -326,6 +343,7 @@ export class Reference {
         const owner = command.type === 'token-revoke' ? this.rights.ownerNamed(command.name) : undefined;
         const code = this.rights.run(command, { position, createdMs, asker, level });
         if (code !== null) return error(code);
+        if (level >= ETCD_LEVEL && command.type !== 'login-key') this.authRevision += 1;
         if (owner !== undefined) this.quotas.forgetOwner(owner);
         if (level >= IDENTITY_LEVEL)
           for (const [id, { principal }] of this.sessions) if (principal === owner) this.sessions.delete(id);
@@ -482,6 +500,7 @@ export class Reference {
 
 function rangesIn(command: Command): number {
   if (command.type === 'keyed' || command.type === 'noted') return rangesIn(decodeCommand(command.command));
+  if (command.type === 'guarded') return rangesIn(command.command);
   if (command.type === 'delete-range') return 1;
   if (command.type !== 'txn') return 0;
   const { ranges = [], success, failure } = command;
@@ -494,7 +513,8 @@ function plainNumber(id: bigint): number {
 }
 
 /** False for a transaction that only reads. Its result is not kept, so a retry reads again. */
-function changes(command: Mutation): boolean {
+function changes(command: Command): boolean {
+  if (command.type === 'guarded') return changes(command.command);
   return (
     command.type !== 'txn' || [...command.success, ...command.failure].some(({ type }) => type !== 'get')
   );

@@ -29,6 +29,15 @@ export const DATA = {
   transfer,
   compact: ({ caller, random, stream, done }) => {
     const revision = Math.max(0, caller.ledger.floor - random.integer(0, 40));
+    if (stream('guards').chance(0.3)) {
+      const command = { type: 'compact', revision } as const;
+      return mutateOnce(
+        caller,
+        (origin) => ({ type: 'guarded', origin, historyFrom: revision, authRevision: 0, command }),
+        done,
+        ['KVD_COMPACTED', 'KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'],
+      );
+    }
     const type = stream('programs').pick(['compact', 'compact-programs']);
     caller.mutate(
       { type, revision },

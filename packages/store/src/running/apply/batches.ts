@@ -94,10 +94,11 @@ export function groupsOf(command: PlainCommand | undefined): readonly RangeGroup
   return [ranges, ...(deletions as RangeDelete[][])].filter(({ length }) => length > 0);
 }
 
-/** The command without its Idempotency-Key; undefined: it could not be decoded. */
+/** The command without its Idempotency-Key or its guard; undefined: it could not be decoded. */
 export function plainOf(decoded: Decoded): PlainCommand | undefined {
   if (decoded.type === 'keyed') return plainOf(decoded.inner);
-  return decoded.type === 'plain' ? decoded.command : undefined;
+  if (decoded.type !== 'plain') return undefined;
+  return decoded.command.type === 'guarded' ? decoded.command.command : decoded.command;
 }
 
 export function isCompare(range: RangeRead): range is RangeCompare {
@@ -124,7 +125,13 @@ export function readsRanges(command: Uint8Array): boolean {
   }
 }
 
-const MAY_HOLD_RANGES: ReadonlySet<Command['type']> = new Set(['delete-range', 'txn', 'keyed', 'noted']);
+const MAY_HOLD_RANGES: ReadonlySet<Command['type']> = new Set([
+  'delete-range',
+  'txn',
+  'keyed',
+  'noted',
+  'guarded',
+]);
 
 export const DONE: CommandResult = { type: 'done' };
 

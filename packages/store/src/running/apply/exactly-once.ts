@@ -225,7 +225,8 @@ const FOREIGN_KEY = errorResult(
 const ASKS: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
 
 /** True if the command may change something in some state. Its result is then stored for a retry. */
-export function mayChange(command: Mutation): boolean {
+export function mayChange(command: Command): boolean {
+  if (command.type === 'guarded') return mayChange(command.command);
   if (command.type !== 'txn') return true;
   return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
 }

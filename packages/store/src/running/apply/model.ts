@@ -444,6 +444,8 @@ export class StateModel {
       }
       case 'txn':
         return this.txn(command, call, session);
+      case 'guarded':
+        return this.guarded(command, call, session);
       case 'lease-grant':
         return this.grantLease(command, call);
       case 'lease-revoke':
@@ -470,6 +472,21 @@ export class StateModel {
       case 'token-revoke':
         return this.revokeToken(command, call);
     }
+  }
+
+  private guarded(guard: CommandOf<'guarded'>, call: Call, session: Session | null): CommandResult {
+    const { origin, historyFrom, authRevision, command } = guard;
+    if (historyFrom > 0 && historyFrom <= this.compactRevision)
+      return errorResult(
+        'KVD_COMPACTED',
+        `the history is compacted through revision ${this.compactRevision}`,
+      );
+    if (authRevision > 0 && authRevision !== 1 + this.rights.changes)
+      return errorResult('KVD_CONDITION_FALSE', 'users or roles have changed since they were read');
+    const result =
+      command.type === 'compact' ? this.compact(command) : this.mutate({ ...command, origin }, call, session);
+    if (result.type !== 'done' && result.type !== 'lease') return result;
+    return { type: 'applied', revision: this.revision, lease: result.type === 'lease' ? result.lease : 0 };
   }
 
   private keepJournal(
