@@ -61,6 +61,26 @@ t.test('steps with one name are numbered in call order, in a loop and in paralle
   t.strictSame(sent, ['ann', 'bob', 'cyd', 'dee', 'fay', 'eve']);
 });
 
+t.test('steps inside a finished step do not shift the numbers of later ones', async (t) => {
+  const calls: string[] = [];
+  const view = await runJob(async (job) => {
+    const fetchPage = (page: string) => job.step('fetch', () => (calls.push(page), page));
+    const results = [];
+    for (const page of ['a', 'b'])
+      results.push(
+        await job.step('import', async () => {
+          await kv.get('other');
+          const text = await fetchPage(page);
+          return page === 'b' && job.attempt === 1 ? down() : text;
+        }),
+      );
+    results.push(await fetchPage('c'));
+    return job.attempt < 3 ? down() : results;
+  });
+  t.strictSame(view?.result, ['a', 'b', 'c']);
+  t.strictSame(calls, ['a', 'b', 'c']);
+});
+
 t.test('a loop that skips an item after an error gets the same results in each attempt', async (t) => {
   const sent: string[] = [];
   const attempts: unknown[] = [];
@@ -181,7 +201,10 @@ t.test('steps that a worker of 0.4.0 left in the notes survive new steps and pro
   await kv.put('kvd/queue/legacy/notes/a', '{"progress":0,"steps":{"charge":"old"}}');
   let notes: unknown;
   const worker = queue.work(async (job) => {
-    const results = [await job.step('charge', () => 'again'), await job.step('pack', () => job.attempt)];
+    const results = [
+      await job.step('pay', () => job.step('charge', () => 'again')),
+      await job.step('pack', () => job.attempt),
+    ];
     await job.setProgress(job.attempt);
     notes = (await kv.get('kvd/queue/legacy/notes/a'))?.json();
     return job.attempt < 3 ? down() : results;

@@ -74,6 +74,14 @@ export class JobStore {
     return this.earlierSteps;
   }
 
+  /** The steps in `notes/ID`. */
+  async loadInlineSteps(): Promise<StepResults> {
+    const read = this.inlineSteps ?? (await persist(() => this.readInlineSteps(), this.context.shift.signal));
+    // A write may have ended meanwhile.
+    this.inlineSteps ??= read;
+    return this.inlineSteps;
+  }
+
   /**
    * Stores all of these steps or none.
    * @throws KvdError KVD_TOO_LARGE: they can never be stored
@@ -128,9 +136,8 @@ export class JobStore {
   }
 
   private async writeNotes(progress: string | undefined, newSteps: StepResults): Promise<void> {
-    const { keys, shift } = this.context;
-    this.inlineSteps ??= await persist(() => this.readInlineSteps(), shift.signal);
-    const steps = new Map([...this.inlineSteps, ...newSteps]);
+    const { keys } = this.context;
+    const steps = new Map([...(await this.loadInlineSteps()), ...newSteps]);
     const members = [...steps].map(([name, result]) => `${JSON.stringify(name)}:${result}`);
     const fields = [
       ...(progress === undefined ? [] : [`"progress":${progress}`]),

@@ -1,20 +1,22 @@
 /**
- * Runs the steps of one attempt, and answers from the results that earlier attempts have stored.
+ * Runs the steps of one attempt, and answers from the results that earlier attempts have stored. step-scope.ts
+ * numbers the calls.
  *
- * Rule: calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call that throws gives its number
- *   back, so the next call with that name is its retry.
  * Rule: errors that preceded a result are stored with it, and later attempts get them again before the result.
- * Why: the next call may be no retry, but the next item of a loop that has caught the error. Without the replay, a later
+ * Why: the call after an error may be no retry, but the next item of a loop that has caught the error. Without the replay, a later
  *   attempt would make one call fewer before this result, and every following item would get the result of its neighbour.
  */
 import { errorMessage, isError, KvdError, withCause, writeJson } from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';
+import { StepScope } from './step-scope.js';
 
 /** An error as it is stored: its name, its message, and its own properties that are text, numbers or booleans. */
 type StoredError = Readonly<Record<string, string | number | boolean>>;
 
 /** Characters kept of each text of a stored error. */
 const ERROR_TEXT_MAX = 1_000;
+/** So many errors are stored with one result. A step may be a poll that throws until something is ready. */
+const ERRORS_MAX = 100;
 /** Characters of a step's name that a message quotes. */
 const NAME_SHOWN_MAX = 200;
 
@@ -29,14 +31,11 @@ export interface StepHost {
 }
 
 export class Steps {
-  /** The ids of the calls that are running or have returned. */
-  private readonly taken = new Set<string>();
-  /** For each name, no lower number is free. */
-  private readonly nextNumber = new Map<string, number>();
-  /** By id, what the calls of this run have thrown so far. */
-  private readonly errors = new Map<string, readonly StoredError[]>();
-  /** The errors that were replayed, with the ids of their steps. */
-  private readonly replayed = new Map<unknown, string>();
+  private root = new StepScope();
+  /** The errors that were replayed, with their steps. */
+  private readonly replayed = new Map<unknown, { readonly id: string; readonly scope: StepScope }>();
+  /** The names that nested steps have used so far. */
+  private readonly nestedNames = new Set<string>();
   /** The ids whose errors are not replayed, because the handler does not catch the copies. */
   private readonly notReplayed = new Set<string>();
   /** What this attempt has stored, by id. */
@@ -49,18 +48,12 @@ export class Steps {
 
   /** Resolves with a new copy of the stored result. */
   async run(name: string, task: () => unknown): Promise<unknown> {
-    let number = this.nextNumber.get(name) ?? 1;
-    const idOf = (): string => (number === 1 ? name : `${name}#${number}`);
-    while (this.taken.has(idOf())) number += 1;
-    const id = idOf();
-    this.taken.add(id);
-    this.nextNumber.set(name, number + 1);
+    const scope = this.root.current();
+    const call = scope.take(name);
     try {
-      return JSON.parse(await this.resultOf(id, task));
+      return JSON.parse(await this.resultOf(scope, call.id, name, task));
     } catch (error) {
-      this.taken.delete(id);
-      this.nextNumber.set(name, Math.min(number, this.nextNumber.get(name) ?? number));
-      this.errors.set(id, [...(this.errors.get(id) ?? []), toStoredError(error)]);
+      call.giveBack(error);
       throw error;
     }
   }
@@ -70,36 +63,50 @@ export class Steps {
    * so a handler that retries only after `instanceof` lets it escape. It then gets the step's result without the errors.
    */
   restartAfter(error: unknown): boolean {
-    const id = this.replayed.get(error);
-    if (id === undefined || this.taken.has(id) || this.notReplayed.has(id)) return false;
-    this.notReplayed.add(id);
-    for (const ofThisRun of [this.taken, this.nextNumber, this.errors, this.replayed]) ofThisRun.clear();
+    const step = this.replayed.get(error);
+    if (step === undefined || step.scope.isTaken(step.id) || this.notReplayed.has(step.id)) return false;
+    this.notReplayed.add(step.id);
+    this.root = new StepScope();
+    this.replayed.clear();
+    this.nestedNames.clear();
     return true;
   }
 
-  private async resultOf(id: string, task: () => unknown): Promise<string> {
+  private async resultOf(scope: StepScope, id: string, name: string, task: () => unknown): Promise<string> {
     const earlier = await this.store.loadSteps();
     const known = this.stored.get(id) ?? earlier.get(id);
+    const legacy = scope === this.root ? undefined : await this.legacyResult(name, earlier);
     if (known !== undefined) {
-      this.replayError(id, this.stored.get(errorsId(id)) ?? earlier.get(errorsId(id)));
+      this.replayError(scope, id, this.stored.get(errorsId(id)) ?? earlier.get(errorsId(id)));
       return known;
     }
+    if (legacy !== undefined) return legacy;
     this.host.signal.throwIfAborted();
     if (this.store.isFull) throw this.cannotStore(id, tooManySteps());
-    return this.save(id, await task());
+    return this.save(id, await scope.runInside(id, task), scope.errorsOf(id));
   }
 
-  private replayError(id: string, json: string | undefined): void {
+  /** Release 0.4.0 stored a nested step under its bare name, in the notes, and ran only the first call with a name. */
+  private async legacyResult(
+    name: string,
+    earlier: ReadonlyMap<string, string>,
+  ): Promise<string | undefined> {
+    const isFirst = !this.nestedNames.has(name) && !this.root.isTaken(name);
+    this.nestedNames.add(name);
+    return isFirst && earlier.has(name) ? (await this.store.loadInlineSteps()).get(name) : undefined;
+  }
+
+  private replayError(scope: StepScope, id: string, json: string | undefined): void {
     if (json === undefined || this.notReplayed.has(id)) return;
     const errors: unknown = JSON.parse(json);
-    const next: unknown = Array.isArray(errors) ? errors[this.errors.get(id)?.length ?? 0] : undefined;
+    const next: unknown = Array.isArray(errors) ? errors[scope.errorsOf(id).length] : undefined;
     if (next === undefined) return;
     const error = Object.assign(new Error(), next);
-    this.replayed.set(error, id);
+    this.replayed.set(error, { id, scope });
     throw error;
   }
 
-  private async save(id: string, returned: unknown): Promise<string> {
+  private async save(id: string, returned: unknown, errors: readonly unknown[]): Promise<string> {
     let result: string;
     try {
       result = writeJson(returned ?? null, 'result');
@@ -107,8 +114,8 @@ export class Steps {
       throw this.cannotStore(id, error);
     }
     const steps = new Map([[id, result]]);
-    const errors = this.errors.get(id);
-    if (errors !== undefined) steps.set(errorsId(id), JSON.stringify(errors));
+    if (errors.length > 0)
+      steps.set(errorsId(id), JSON.stringify(errors.slice(0, ERRORS_MAX).map(toStoredError)));
     try {
       await this.store.saveSteps(steps);
     } catch (error) {

@@ -1,0 +1,76 @@
+/**
+ * Gives each call of a step its id. The handler is one scope, and so is each run of a step's function.
+ *
+ * Rule: within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call that throws
+ *   gives its number back, so the next call with that name is its retry.
+ * Rule: a step inside another step is numbered in the scope of that one: `order#2 > send`.
+ * Why: later attempts skip the function of a finished step. The calls in it must not shift the numbers of other calls.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks';
+
+const runningScope = new AsyncLocalStorage<StepScope>();
+let runningScopes = 0;
+
+export class StepScope {
+  /** The ids of the calls that are running or have returned. */
+  private readonly taken = new Set<string>();
+  /** For each name, no lower number is free. */
+  private readonly nextNumber = new Map<string, number>();
+  /** By id, what the calls have thrown so far. */
+  private readonly errors = new Map<string, readonly unknown[]>();
+  private readonly root: StepScope;
+  private isRunning = false;
+
+  /** Without arguments: the scope of a handler. */
+  constructor(
+    private readonly prefix = '',
+    root?: StepScope,
+  ) {
+    this.root = root ?? this;
+  }
+
+  /** The scope that the calling code runs in: that of a step of this handler, or else the handler's. */
+  current(): StepScope {
+    const scope = runningScope.getStore();
+    return scope?.root === this.root && scope.isRunning ? scope : this.root;
+  }
+
+  /** `giveBack` is to be called with the error if the call throws. */
+  take(name: string): { readonly id: string; giveBack(error: unknown): void } {
+    let number = this.nextNumber.get(name) ?? 1;
+    const idOf = (): string => this.prefix + (number === 1 ? name : `${name}#${number}`);
+    while (this.taken.has(idOf())) number += 1;
+    const id = idOf();
+    this.taken.add(id);
+    this.nextNumber.set(name, number + 1);
+    const giveBack = (error: unknown): void => {
+      this.taken.delete(id);
+      this.nextNumber.set(name, Math.min(number, this.nextNumber.get(name) ?? number));
+      this.errors.set(id, [...this.errorsOf(id), error]);
+    };
+    return { id, giveBack };
+  }
+
+  isTaken(id: string): boolean {
+    return this.taken.has(id);
+  }
+
+  errorsOf(id: string): readonly unknown[] {
+    return this.errors.get(id) ?? [];
+  }
+
+  /** Runs the function of the step `id` in a new scope. */
+  async runInside(id: string, task: () => unknown): Promise<unknown> {
+    const scope = new StepScope(`${id} > `, this.root);
+    scope.isRunning = true;
+    runningScopes += 1;
+    try {
+      return await runningScope.run(scope, task);
+    } finally {
+      scope.isRunning = false;
+      runningScopes -= 1;
+      // Before Node.js 24, an enabled storage slows down every promise of the process.
+      if (runningScopes === 0) runningScope.disable();
+    }
+  }
+}
