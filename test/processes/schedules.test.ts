@@ -1,13 +1,22 @@
-/** Declaring schedules through the client, HTTP and kvctl, at a follower. */
+/** Declaring schedules through the client, HTTP and kvctl, at a follower, with a token that may only write queues. */
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { connect } from '@kvd/client';
 import t from 'tap';
-import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
+import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 
 t.setTimeout(200_000);
 
 const cluster = await startCluster({ replicas: 3 });
 t.teardown(() => cluster.close());
 const follower = cluster.address(((await cluster.leader()) % 3) + 1);
-const kv = await cluster.connect(follower);
+const secretOf = async (...words: string[]): Promise<string> =>
+  String(jsonLines(await runProgram(kvctlBin, [...words, '-o', 'json', '-e', follower]))[0]?.['token']);
+const token = await secretOf('token', 'create', 'jobs', '--write', 'kvd/queue/');
+await secretOf('auth', 'enable');
+const tokenFile = path.join(cluster.dir, 'token');
+writeFileSync(tokenFile, token);
+const kv = await connect({ endpoints: follower, token, timeoutMs: 60_000 });
 t.teardown(() => kv.close());
 const until = (what: string, holds: () => Promise<unknown>): Promise<true> =>
   cluster.waitFor(what, async () => ((await holds()) ? true : undefined));
@@ -36,7 +45,8 @@ const APIS: Readonly<Record<string, Declare>> = {
   async http(queue, cron, timeZone) {
     const query = new URLSearchParams({ cron, time_zone: timeZone });
     const url = `http://${follower}/v1/schedules/${queue}/s?${query}`;
-    const response = await fetch(url, { method: 'PUT', body: '1' });
+    const headers = { authorization: `Bearer ${token}` };
+    const response = await fetch(url, { method: 'PUT', body: '1', headers });
     const body = await response.text();
     return response.ok ? '' : body;
   },
@@ -53,7 +63,7 @@ const APIS: Readonly<Record<string, Declare>> = {
       '--endpoints',
       follower,
     ];
-    const { code, stderr } = await runProgram(kvctlBin, args);
+    const { code, stderr } = await runProgram(kvctlBin, [...args, '--token-file', tokenFile]);
     return code === 0 ? '' : stderr;
   },
 };
