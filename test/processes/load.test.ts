@@ -127,6 +127,17 @@ t.test('settings go below a folder, also when a load goes on', async (t) => {
   await run(t, 2, ['load', '-', '--under', ''], 'a=1');
 });
 
+t.test('a file with an entry that the cluster would refuse stores nothing', async (t) => {
+  const long = file('long.toml', `first = 1\n${'k'.repeat(4_095)} = 2\n`);
+  t.match(await run(t, 4, ['load', long, '--under', 'none']), /KVD_TOO_LARGE: .*line 2: .*Nothing is stored/);
+  const nameless = file('nameless.properties', 'none/first=1\n=2\n');
+  t.match(
+    await run(t, 4, ['load', nameless]),
+    /KVD_BAD_REQUEST: .*line 2: the name is empty.*Nothing is stored/,
+  );
+  t.equal((await kvctl(['scan', 'none/'])).stdout, '');
+});
+
 t.test('what a terminal would obey is shown; through a pipe, get passes it on', async (t) => {
   const value = 'a\u001b[2J\u202eb\nc\rd';
   await run(t, 0, ['put', 'hidden', value]);

@@ -89,7 +89,7 @@ t.test('JSON that cannot be stored: the error has the line and the reason', asyn
     ['{“a”: "1"}', '1: not JSON: column 2: “ is a typographic quote; JSON has "'],
     ['"a"', /^1: not JSON, not a table/],
     ['// why\n{"a": "1"}', '1: not JSON: column 1: JSON has no comments'],
-    ['```json\n{"a": "1"}\n```', "1: not JSON: column 1: '```json' where a value is wanted"],
+    ['```json\n{"a": "1"}\n```', /^1: a Markdown code fence/],
     ['a 1', /^1: not JSON, not a table with the columns key and value, and not NAME=value; .* --format/],
   ];
   for (const [text, found] of cases) t.match(await read(text), [found], text);
@@ -198,6 +198,7 @@ t.test('tables are read as spreadsheets save them', async (t) => {
       /^4: 3 cells, and the header has 2: a value with , in it needs quotes/,
     ],
     ['key,value\na,1\nb,{"a":1,"b":2}', /^3: a quote is not closed, or something follows it/],
+    ['key,value\n\n \r\n\n"a,1', /^5: a quote is not closed/],
     ['key,value\na,1\nb', /^3: neither "value"/],
     ['key,value\na,1\n,2', /^3: neither "key"/],
     ['key,value\na,1\nb,"2\nc,3', /^3: a quote is not closed/],
@@ -307,7 +308,7 @@ t.test('load says what became what', async (t) => {
     ['own/no=yes', 'own/007=null', 'text=a\nb\n', 'l/0=1.0'],
     'aliases are not skipped',
   );
-  t.same(await entries('a:\nb: ""\n---\n'), ['a=', 'b=']);
+  t.same(await entries('a:\nb: ""\n---\n'), ['b=']);
   const toml = 'a.b = 0xFF\n[[s]]\nn = "x\\ty"\n[[s]]\nn = { m = [1_000] }';
   t.same(await entries(toml, { format: 'toml' }), ['a/b=0xFF', 's/0/n=x\ty', 's/1/n/m/0=1_000']);
   t.same(await read('[remote "a"]\nc = #fff\nu = h://x;y#z ; why\nq = "a ; b"\nbare\nl =\n  a>=1\n  b'), [
@@ -323,11 +324,6 @@ t.test('load says what became what', async (t) => {
     '7: it is indented, so it continues the value of remote/a/l',
     '8: it is indented, so it continues the value of remote/a/l',
   ]);
-  t.same(
-    await read('a.b = [1]', { file: 'x.toml' }),
-    ['1: read as env; --format toml reads it as its name says', 'a.b=[1]'],
-    'as in 0.3.0',
-  );
 });
 
 t.test('what is wrong or ambiguous is refused, with a format that fits', async (t) => {

@@ -112,4 +112,5 @@ export { nearest } from './text/nearest.js';
 export * from './text/tls-errors.js';
 export { reasonOf } from './text/reason-of.js';
 export { parseTime } from './text/time-text.js';
+export * from './text/pasted-text.js';
 export * from './text/plain-text.js';

@@ -21,7 +21,11 @@ const PATIENCE_MS = 60_000;
 
 const has = {
   file: maybe('the file; - reads stdin'),
-  format: oneOf(FORMATS, `read the file as ${FORMATS.join(', ')} [auto: found out]`, AUTO),
+  format: oneOf(
+    FORMATS,
+    `read the file as ${FORMATS.join(', ')} [auto: by its extension, else by its content]`,
+    AUTO,
+  ),
   under: maybe('put all keys below this folder'),
   lease: lease('attach this lease to keys that had a lease [such keys are left out]'),
   'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),

@@ -1,5 +1,5 @@
 /** What the readers of `kvctl load` return for each entry of a file, whatever its format. Pure. */
-import type { JsonFields } from '@kvd/protocol';
+import type { ErrorCode, JsonFields } from '@kvd/protocol';
 import { reasonOf } from '../errors.js';
 import { counted, type Encoding, parseBytes, printable } from '../io/bytes.js';
 
@@ -16,6 +16,10 @@ export interface LoadEntry {
 export interface BadEntry {
   readonly line: number;
   readonly problem: string;
+  /** True when the file as a whole cannot be read, so that --from-line does not skip the problem. */
+  readonly isFatal?: true;
+  /** The code with which the cluster would refuse the entry. */
+  readonly code?: ErrorCode;
 }
 
 /** A remark about a line that is not wrong. */
@@ -39,7 +43,8 @@ export function readEntry(fields: JsonFields, line: number, encoding: Encoding, 
     const key = readField(fields, 'key', encoding, name);
     const value = readField(fields, 'value', encoding, name);
     // 0 and an empty cell of a table mean no lease.
-    return { line, key, value, isLeased: Number(fields['lease'] ?? 0) !== 0 };
+    const lease = fields['lease'] ?? 0;
+    return { line, key, value, isLeased: typeof lease === 'object' || Number(lease) !== 0 };
   } catch (error) {
     return { line, problem: reasonOf(error) };
   }
@@ -56,10 +61,13 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
     );
   const given = isText ? field : inBase64;
   const text = fields[given];
-  name ??= given;
+  name = shortened(name ?? given);
   if (typeof text !== 'string') throw new Error(`"${name}" is ${whyNoText(text, given)}`);
   // Half of a surrogate pair cannot be written as UTF-8, and would silently become another character.
-  if (!text.isWellFormed()) throw new Error(`"${name}" is not valid text; base64 takes any bytes`);
+  if (!text.isWellFormed())
+    throw new Error(
+      `"${name}" has half of a surrogate pair, which is not valid text; base64 takes any bytes`,
+    );
   if (isText && encoding === 'text') return Buffer.from(text);
   try {
     return parseBytes(text, isText ? encoding : 'base64');
@@ -78,44 +86,16 @@ function whyNoText(value: unknown, field: string): string {
   return `${type}, not text: put it in quotes${field === 'value' ? '; --format json stores it as it is written' : ''}`;
 }
 
-/** A value in a file of settings. */
-export interface Setting {
-  readonly line: number;
-  /** The names that lead to it, and the places in lists. */
-  readonly path: Path;
-  /** As it was written, without quotes and escapes. Null for null, and for a list or table with nothing in it. */
-  readonly text: string | null;
+const SHOWN_LENGTH_MAX = 200;
+
+/** Cuts a name or value to a length that fits into a message. */
+export function shortened(text: string): string {
+  return text.length > SHOWN_LENGTH_MAX ? `${text.slice(0, SHOWN_LENGTH_MAX).toWellFormed()}…` : text;
 }
 
-export type Path = readonly (string | number)[];
-
-/** Makes a key of the path of each setting. The first folder and the first list are told. */
-export function entriesOf(settings: Iterable<Setting | LineNote>, encoding: Encoding): LoadItem[] {
-  const items: LoadItem[] = [];
-  const told = new Set<string>();
-  let line = 1;
-  for (const setting of settings) {
-    // An alias of YAML has the line of its anchor. Lines must not go back, or --from-line would skip entries.
-    line = Math.max(line, setting.line);
-    if ('note' in setting) {
-      items.push(setting);
-      continue;
-    }
-    const { path, text: value } = setting;
-    const key = path.join('/');
-    if (value === null) {
-      if (key !== '') items.push({ line, note: `left out ${key}: it is null or empty` });
-      continue;
-    }
-    const isInList = path.some((name) => typeof name === 'number');
-    const rule = isInList ? 'items of lists are numbered' : 'paths are folders';
-    if ((isInList || path.length > 1) && !told.has(rule)) {
-      told.add(rule);
-      items.push({ line, note: `${rule}: ${path.join(' > ')} became the key ${key}` });
-    }
-    items.push(readEntry({ key, value }, line, encoding, key));
-  }
-  return items;
+/** The first line that is neither blank nor a # comment, in a text whose lines end with LF. */
+export function firstContentLine(text: string): string {
+  return /(?<![^\n])[ \t]*[^ \t#\n][^\n]*/.exec(text)?.[0] ?? '';
 }
 
 export function lineEndsIn(text: string): number {
@@ -125,7 +105,7 @@ export function lineEndsIn(text: string): number {
 /** The problem of a text between typographic quotes, else empty. */
 export function typographicQuotes(text: string): string {
   return /^[\u2018-\u201f].*[\u2018-\u201f]$/s.test(text)
-    ? `${text} has typographic quotes: write " instead`
+    ? `${shortened(text)} has typographic quotes: write " instead`
     : '';
 }
 

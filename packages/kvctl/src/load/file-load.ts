@@ -1,17 +1,19 @@
 /** Stores the entries of a file, and says what became of them. */
 import type { KvdClient } from '@kvd/client';
-import { PlainText } from '@kvd/protocol';
+import { checkKey, checkValue, KvdError, PlainText } from '@kvd/protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
 import { nameOf, openText } from '../io/input.js';
-import { isBad, isPlaceInQueue, KeySample } from './entry.js';
+import { type BadEntry, isBad, isPlaceInQueue, KeySample, type LoadEntry } from './entry.js';
 import { PutWindow } from './put-window.js';
 import { readEntries, type ReadOptions } from './read.js';
 
 /** The most keys that are remembered to report duplicates. */
 const KEYS_REMEMBERED_MAX = 500_000;
 const NOTES_MAX = 10;
+/** Parsers quote the input in their messages, and it may have any length. */
+const MESSAGE_LENGTH_MAX = 1_000;
 
 const SLASH = Buffer.from('/');
 
@@ -63,16 +65,24 @@ export class FileLoad {
     const { lease, under = '', encoding = 'text', stop, note } = options;
     const name = parseBytes(under, encoding);
     const folder = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
+    const validate = ({ key, value, isLeased }: LoadEntry): void => {
+      if (isPlaceInQueue(key) || (isLeased && lease === undefined)) return;
+      if (key.length === 0 && name.length === 0)
+        throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
+      checkKey(Buffer.concat([...folder, key]));
+      checkValue(value);
+    };
     const puts = new PutWindow(client);
     let bad: PutWindow['failure'] = null;
     try {
       for await (const item of readEntries(openText(file, onBytes, new PlainText(true)), {
         ...options,
         file,
+        validate,
       })) {
         stop?.throwIfAborted();
         const { line } = item;
-        if (isBad(item)) bad = { line, error: refused(item.problem) };
+        if (isBad(item)) bad = { line, error: errorOf(item) };
         else if ('note' in item) this.note(line, item.note);
         else if (isPlaceInQueue(item.key)) this.places.add(item.key);
         else if (item.isLeased && lease === undefined) this.leased.add(item.key);
@@ -113,7 +123,7 @@ export class FileLoad {
 
   private note(line: number, text: string): void {
     if (++this.noteCount <= NOTES_MAX)
-      this.notes.push(`${nameOf(this.file)}: line ${line}: ${escaped(text)}`);
+      this.notes.push(`${nameOf(this.file)}: line ${line}: ${displayed(text)}`);
   }
 
   /** Adds a note when the file has the key twice. */
@@ -124,4 +134,15 @@ export class FileLoad {
       this.note(line, `${printable(key)} is there twice: this value counts, not that of line ${before}`);
     if (before !== undefined || this.lines.size < KEYS_REMEMBERED_MAX) this.lines.set(name, line);
   }
+}
+
+function errorOf({ problem, code }: BadEntry): Error {
+  return code === undefined ? refused(displayed(problem)) : new KvdError(code, problem);
+}
+
+/** Makes a message that quotes the file safe for a terminal. A long one loses its middle. */
+function displayed(message: string): string {
+  const half = MESSAGE_LENGTH_MAX / 2;
+  const isLong = message.length > MESSAGE_LENGTH_MAX;
+  return escaped(isLong ? `${message.slice(0, half)}…${message.slice(-half)}` : message);
 }

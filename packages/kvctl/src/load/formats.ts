@@ -1,4 +1,6 @@
-/** The formats that `kvctl load` reads. */
+/** The formats that `kvctl load` reads, and the file names that stand for them. */
+import { basename } from 'node:path';
+
 export const FORMATS = [
   'auto',
   'jsonl',
@@ -9,9 +11,35 @@ export const FORMATS = [
   'yaml',
   'toml',
   'ini',
+  'properties',
   'etcd',
   'consul',
   'etcd-text',
   'consul-text',
 ] as const;
 export type LoadFormat = (typeof FORMATS)[number];
+
+const EXTENSIONS = new Map<string, LoadFormat>([
+  ['json', 'json'],
+  ['jsonl', 'json'],
+  ['ndjson', 'json'],
+  ['csv', 'csv'],
+  ['tsv', 'tsv'],
+  ['env', 'env'],
+  ['yaml', 'yaml'],
+  ['yml', 'yaml'],
+  ['toml', 'toml'],
+  ['ini', 'ini'],
+  ['properties', 'properties'],
+]);
+
+/** Suffixes of templates and copies, which follow the real extension. */
+const COPY_SUFFIX = /\.(example|sample|dist|template|bak|orig)$/;
+
+/** The format that the name of a file stands for. `json` stands for all formats that are JSON. */
+export function formatOfName(file: string): LoadFormat | undefined {
+  const name = basename(file).toLowerCase().replace(COPY_SUFFIX, '');
+  const dot = name.lastIndexOf('.');
+  const format = dot < 0 ? undefined : EXTENSIONS.get(name.slice(dot + 1));
+  return format ?? (name.startsWith('.env.') ? 'env' : undefined);
+}

@@ -16,7 +16,8 @@ import { isUtf8 } from 'node:buffer';
 import type { LoadFormat } from './formats.js';
 import type { Encoding } from '../io/bytes.js';
 import { readLines } from '../io/input.js';
-import { entriesOf, isBad, KEYS_ONLY, type LoadItem, type Path, readEntry, type Setting } from './entry.js';
+import { isBad, KEYS_ONLY, type LoadItem, readEntry, shortened } from './entry.js';
+import { type Path, SettingsFlattener } from './settings.js';
 
 /** Fits the longest key and value with every byte escaped as \u00XX. */
 export const LINE_BYTES_MAX = 8 * 1024 * 1024;
@@ -65,7 +66,7 @@ function writerOf(fields: JsonFields): LoadFormat {
 export function readJson(text: string, format: LoadFormat, encoding: Encoding): LoadItem[] {
   const reader = new JsonReader(text);
   const items: LoadItem[] = [];
-  const settings: Setting[] = [];
+  const settings = new SettingsFlattener(encoding, text.length);
   /** Of each entry of etcd. etcdctl leaves out empty ones. */
   const etcdValues: unknown[] = [];
   const written = ({ start, end }: JsonNode): string => text.slice(start, end);
@@ -92,17 +93,25 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
     }
   }
 
-  function addSettings(node: JsonNode, path: Path, start = node.start): void {
-    if (node.type === 'object' && node.members.length > 0)
-      for (const member of node.members) addSettings(member.value, [...path, member.name], member.start);
-    else if (node.type === 'array' && node.items.length > 0)
-      for (const [index, item] of node.items.entries()) addSettings(item, [...path, index]);
-    else
-      settings.push({
-        line: reader.lineAt(start),
-        path,
-        text: 'text' in node || node.type === 'plain' ? textOf(node) : null,
-      });
+  function addSettings(node: JsonNode, path: Path, document: number | undefined, start = node.start): void {
+    if (node.type === 'object' && node.members.length > 0) {
+      // As with JSON.parse, the last member of a name replaces the earlier ones with all that is in them.
+      const last = new Map(node.members.map((member) => [member.name, member]));
+      for (const member of node.members) {
+        const { name, value, start: nameAt } = member;
+        if (last.get(name) === member) addSettings(value, [...path, name], document, nameAt);
+        else
+          settings.note(
+            reader.lineAt(nameAt),
+            `left out ${shortened(name)}: it is there twice, and the later one counts`,
+          );
+      }
+    } else if (node.type === 'array' && node.items.length > 0)
+      for (const [index, item] of node.items.entries()) addSettings(item, [...path, index], document);
+    else {
+      const isScalar = node.type === 'string' || node.type === 'plain';
+      settings.add({ line: reader.lineAt(start), path, text: isScalar ? textOf(node) : null }, document);
+    }
   }
 
   /** An entry without its value is a mistake, unless --format json says that it may be a setting called "key". */
@@ -120,7 +129,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
       } else if (node.type === 'array' && (format !== 'json' || node.items.some(isEntry))) {
         for (const item of node.items) addEntry(item);
       } else if (isEntry(node) || node.type === 'string' || node.type === 'plain') addEntry(node);
-      else addSettings(node, []);
+      else addSettings(node, [], isSinglePair(node) ? undefined : node.start);
     }
   } catch (error) {
     throw notJson(error);
@@ -128,17 +137,27 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
     throw new TextError(KEYS_ONLY);
   const bad = items.find(isBad);
-  if (
-    format === 'auto' &&
-    bad !== undefined &&
-    items.every(isBad) &&
-    !readJson(text, 'json', encoding).some(isBad)
-  )
+  if (format === 'auto' && bad !== undefined && items.every(isBad) && isSettings(text, encoding))
     throw new TextError(
       `${bad.problem}; --format json reads it as settings, whose paths become keys`,
       bad.line,
     );
-  return [...items, ...entriesOf(settings, encoding)].sort((a, b) => a.line - b.line);
+  return [...items, ...settings.items].sort((a, b) => a.line - b.line);
+}
+
+function isSettings(text: string, encoding: Encoding): boolean {
+  try {
+    return !readJson(text, 'json', encoding).some(isBad);
+  } catch (error) {
+    if (error instanceof TextError) return false;
+    throw error;
+  }
+}
+
+/** True for {"name": "value"}. A later document may replace such a value, because nothing of this one remains. */
+function isSinglePair(node: JsonNode): boolean {
+  const [member, other] = node.type === 'object' ? node.members : [];
+  return other === undefined && (member?.value.type === 'string' || member?.value.type === 'plain');
 }
 
 function find(node: JsonNode | undefined, name: RegExp): JsonNode | undefined {

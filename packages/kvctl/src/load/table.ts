@@ -7,6 +7,7 @@ import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
 import type { Encoding } from '../io/bytes.js';
 import { lineEndsIn, type LineNote, type LoadItem, readEntry, typographicQuotes } from './entry.js';
+import { noteOnEdgeSpace } from './paste-errors.js';
 
 /** The header must be in the first lines. */
 const HEADER_LINES_MAX = 50;
@@ -57,7 +58,7 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const { line, separator } = header;
   const names = head.map((cell) => cell.text.trim());
   const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === nameOf(name)));
-  const twice = columns.find((name, index) => name !== undefined && columns.indexOf(name) < index);
+  const twice = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
   if (twice !== undefined) return [{ line, problem: `two columns are called ${twice}` }];
   const others = names.filter((name, index) => columns[index] === undefined && name !== '');
   if (others.length > 0) notes.push({ line, note: `left out other columns: ${others.join(', ')}` });
@@ -90,16 +91,25 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   let cells: Cell[] = [];
   // Where the next cell begins.
   let start = 0;
+  // The line where the next row begins.
+  let next = line;
+  // The parser skips empty lines, and only counts them. Reading them as rows is much slower.
+  let skipped = 0;
+  const skipEmptyLines = (total: number): void => {
+    for (; skipped < total; skipped++, next++) {
+      while (start < bytes.length && bytes[start] !== CR && bytes[start] !== LF) start++;
+      start += bytes[start] === CR && bytes[start + 1] === LF ? 2 : 1;
+    }
+  };
   // The parser trims either all cells or none. It trims all, and cells without quotes are read once more from
   // the bytes, with their blanks.
-  const onCell = (trimmed: string, { bytes: cellEnd, quoting }: InfoField): string => {
+  const onCell = (trimmed: string, { bytes: cellEnd, quoting, empty_lines }: InfoField): string => {
+    skipEmptyLines(empty_lines);
     const cell = quoting ? trimmed : bytes.toString('utf8', start, cellEnd);
     start = cellEnd + (bytes[cellEnd] === CR && bytes[cellEnd + 1] === LF ? 2 : 1);
     cells.push({ text: cell, isBlank: trimmed === '', hasEdges: cell !== trimmed });
     return trimmed;
   };
-  // The line where the next row begins.
-  let next = line;
   const onRecord = (): null => {
     rows.push({ line: next, cells });
     next += 1 + cells.reduce((sum, cell) => sum + lineEndsIn(cell.text), 0);
@@ -111,6 +121,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
       delimiter: separator,
       record_delimiter: ['\r\n', '\n', '\r'],
       trim: true,
+      skip_empty_lines: true,
       cast: onCell,
       relax_quotes: true,
       relax_column_count: true,
@@ -119,6 +130,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
     return rows;
   } catch (error) {
     if (!(error instanceof CsvError)) throw error;
+    skipEmptyLines(Number(error['empty_lines']));
     const problem =
       'a quote is not closed, or something follows it; a value with " in it is written "say ""hi"""';
     return { line: next, problem };
@@ -161,7 +173,7 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
   if (problem !== '') return [{ line, problem }];
   const entry = readEntry(fields, line, encoding);
   const number = fields['value']?.trim() ?? '';
-  if (!SHORTENED.test(number)) return [entry];
+  if (!SHORTENED.test(number)) return [entry, ...noteOnEdgeSpace(key, fields['value'] ?? '', line)];
   return [entry, { line, note: `${number} looks like a number that a spreadsheet has shortened` }];
 }
 

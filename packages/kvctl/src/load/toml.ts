@@ -4,32 +4,55 @@
  */
 import { TextError } from '@kvd/protocol';
 import { type AST, getStaticTOMLValue, ParseError, parseTOML } from 'toml-eslint-parser';
-import type { Path, Setting } from './entry.js';
+import { lineEndsIn } from './entry.js';
+import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
+import { checkTomlLimits } from './toml-limits.js';
 
-/** @throws TextError when the text is not TOML */
-export function* readToml(text: string): Generator<Setting> {
-  function* settingsOf(
-    node: AST.TOMLTable | AST.TOMLKeyValue | AST.TOMLContentNode,
-    path: Path,
-  ): Generator<Setting> {
+/** @param whole with the line ends of the file @throws TextError when the text is not TOML */
+export function readToml(whole: string, settings: SettingsFlattener): void {
+  // Taken for a line end, it would change a string or make a setting of the rest of a comment.
+  const stray = whole.search(/\r(?!\n)/);
+  if (stray >= 0)
+    throw new TextError(
+      'not TOML: a carriage return without a line feed',
+      1 + lineEndsIn(whole.slice(0, stray)),
+    );
+  const text = whole.replaceAll('\r\n', '\n');
+  checkTomlLimits(text);
+  function add(node: AST.TOMLKeyValue | AST.TOMLContentNode, path: Path): void {
     const { line } = node.loc.start;
-    if (node.type === 'TOMLKeyValue')
-      yield* settingsOf(node.value, [...path, ...getStaticTOMLValue(node.key)]);
+    if (path.length > DEPTH_MAX) throw new TextError(TOO_DEEP, line);
+    if (node.type === 'TOMLKeyValue') add(node.value, [...path, ...getStaticTOMLValue(node.key)]);
     else if (node.type === 'TOMLValue')
-      yield { line, path, text: node.kind === 'string' ? node.value : text.slice(...node.range) };
-    else if (node.type === 'TOMLTable')
-      for (const pair of node.body) yield* settingsOf(pair, node.resolvedKey);
+      settings.add({ line, path, text: node.kind === 'string' ? node.value : text.slice(...node.range) });
     else {
-      const isList = node.type === 'TOMLArray';
-      const children = isList ? node.elements : node.body;
-      if (children.length === 0) yield { line, path, text: null };
-      for (const [index, child] of children.entries())
-        yield* settingsOf(child, isList ? [...path, index] : path);
+      const isArray = node.type === 'TOMLArray';
+      const children = isArray ? node.elements : node.body;
+      if (children.length === 0) settings.add({ line, path, text: null });
+      for (const [index, child] of children.entries()) add(child, isArray ? [...path, index] : path);
     }
   }
+  const nodes = parse(text);
+  for (const [index, node] of nodes.entries()) {
+    if (node.type === 'TOMLKeyValue') {
+      add(node, []);
+      continue;
+    }
+    const path = node.resolvedKey;
+    if (path.length > DEPTH_MAX) throw new TextError(TOO_DEEP, node.loc.start.line);
+    for (const pair of node.body) add(pair, path);
+    const next = nodes[index + 1];
+    const hasSubtable = next?.type === 'TOMLTable' && path.every((name, at) => next.resolvedKey[at] === name);
+    if (node.body.length === 0 && !hasSubtable) settings.add({ line: node.loc.start.line, path, text: null });
+  }
+}
+
+function parse(text: string): (AST.TOMLKeyValue | AST.TOMLTable)[] {
   try {
-    for (const node of parseTOML(text, { tomlVersion: 'latest' }).body[0].body) yield* settingsOf(node, []);
+    return parseTOML(text, { tomlVersion: 'latest' }).body[0].body;
   } catch (error) {
-    throw error instanceof ParseError ? new TextError(`not TOML: ${error.message}`, error.lineNumber) : error;
+    if (error instanceof ParseError) throw new TextError(`not TOML: ${error.message}`, error.lineNumber);
+    // The parts of a float, each within the limit, may overflow the stack together.
+    throw error instanceof RangeError ? new TextError('a number is too long for the TOML parser') : error;
   }
 }

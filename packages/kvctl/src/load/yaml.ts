@@ -1,66 +1,243 @@
-/** Reads the settings of a YAML file. Its failsafe schema takes every value as text: 007 and `no` stay. Pure. */
-import { TextError } from '@kvd/protocol';
-import { LineCounter, parseAllDocuments, type Scalar, visit } from 'yaml';
-import { reasonOf } from '../errors.js';
-import type { LineNote, Path, Setting } from './entry.js';
+/**
+ * Reads the settings of a YAML file. Aliases and merge keys are resolved here and not by the library, which takes
+ * quadratic time for them and limits their number instead of what they expand to. Pure.
+ */
+import { TextError, UNUSUAL_SPACE } from '@kvd/protocol';
+import {
+  type Alias,
+  isAlias,
+  isMap,
+  isScalar,
+  type ParsedNode,
+  type Scalar,
+  type YAMLMap,
+  type YAMLSeq,
+} from 'yaml';
+import { shortened } from './entry.js';
+import { edgeSpace, spaceProblem } from './paste-errors.js';
+import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
+import { YamlSyntax } from './yaml-syntax.js';
 
-const NULL = /^(~|null|Null|NULL)$/;
-/** Aliases may lead in a circle, or make millions of settings of a few lines. */
-const DEPTH_MAX = 100;
-const ALIASES_MAX = 10_000;
+const NULL = /^(~|null|Null|NULL|)$/;
+const TAG_PREFIX = 'tag:yaml.org,2002:';
+/** Tags that need no remark, because the text under them is the value. */
+const PLAIN_TAG = /^(!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq|merge))$/;
+/** How many values aliases and merge keys may repeat, in addition to one for every ten characters of the file. */
+const REPEATED_MAX = 200_000;
+/** Matches an unusual space where YAML needs a real one: as indentation, or after the - or : that begins a line. */
+const HIDDEN_SYNTAX = new RegExp(`^(?:-|[^\\s:]+:)?(${UNUSUAL_SPACE.source})`);
+const SPACE_AFTER_COLON = new RegExp(`:(${UNUSUAL_SPACE.source})`);
+const HIDDEN_COMMENT = new RegExp(`(${UNUSUAL_SPACE.source})#`);
 
-/** A document with aliases and merges resolved, and with a line beside each value. */
-type Tree = Map<string, Tree> | Tree[] | Omit<Setting, 'path'> | null;
+/** A resolved node. Aliases share it. `size` counts it and everything below it, with aliases expanded. */
+type Value =
+  | { readonly type: 'scalar'; readonly size: 1; readonly text: string; readonly isNull: boolean }
+  | { readonly type: 'mapping' | 'list'; readonly size: number; readonly children: Children };
 
-/** @throws TextError when the text is not YAML */
-export function* readYaml(text: string): Generator<Setting | LineNote> {
-  const lineCounter = new LineCounter();
-  const lineAt = (offset = 0): number => lineCounter.linePos(offset).line;
-  // The library's own search for names that are there twice takes quadratic time.
-  const options = {
-    schema: 'failsafe',
-    merge: true,
-    stringKeys: true,
-    uniqueKeys: false,
-    prettyErrors: false,
-    lineCounter,
-  };
-  for (const document of parseAllDocuments(text, options)) {
-    const [wrong] = document.errors;
-    if (wrong !== undefined) throw new TextError(`not YAML: ${wrong.message}`, lineAt(wrong.pos[0]));
-    for (const { message, pos } of document.warnings)
-      yield { line: lineAt(pos[0]), note: `passed over: ${message}` };
-    visit(document, {
-      Map(_, { items }) {
-        const names = new Set<string>();
-        for (const { key } of items) {
-          const { value: name, range } = key as Scalar<string>;
-          if (names.has(name)) throw new TextError(`not YAML: ${name} is there twice`, lineAt(range?.[0]));
-          if (name !== '<<') names.add(name);
-        }
-      },
-      Scalar(place, node) {
-        const isNull = node.type === 'PLAIN' && node.tag === undefined && NULL.test(String(node.value));
-        if (place !== 'key') node.value = { line: lineAt(node.range?.[0]), text: isNull ? null : node.value };
-      },
-    });
-    try {
-      yield* settingsOf(document.toJS({ mapAsMap: true, maxAliasCount: ALIASES_MAX }) as Tree, []);
-    } catch (error) {
-      throw new TextError(`no settings in YAML: ${reasonOf(error)}`, lineAt(document.range[0]));
+interface Child {
+  readonly line: number;
+  readonly value: Value;
+}
+
+type Children = Map<string | number, Child>;
+
+const EMPTY: Value = { type: 'scalar', size: 1, text: '', isNull: true };
+
+/** @throws TextError when the text is not YAML, or cannot be stored as keys and values */
+export function readYaml(text: string, settings: SettingsFlattener): void {
+  const syntax = new YamlSyntax(text);
+  const resolver = new Resolver(syntax, settings);
+  const roots: Child[] = [];
+  for (const { contents, warnings, range } of syntax.documents()) {
+    for (const { code, message, pos } of warnings)
+      if (code !== 'TAG_RESOLVE_FAILED')
+        settings.note(syntax.lineAt(pos[0]), `ignored: ${shortened(message)}`);
+    const line = syntax.lineAt(contents?.range[0] ?? range[0]);
+    const value = resolver.resolveDocument(contents);
+    if (value.type !== 'scalar') roots.push({ line, value });
+    else if (!value.isNull)
+      throw new TextError('the YAML document is a value without a name; write NAME: value', line);
+  }
+
+  function add({ line, value }: Child, path: Path, document: number | undefined): void {
+    if (path.length > DEPTH_MAX) throw new TextError(TOO_DEEP, line);
+    if (value.type === 'scalar')
+      settings.add({ line, path, text: value.isNull ? null : value.text }, document);
+    else if (value.children.size === 0) settings.add({ line, path, text: null }, document);
+    // What an alias repeats has the line of the alias.
+    else
+      for (const [name, child] of value.children)
+        add({ line: Math.max(line, child.line), value: child.value }, [...path, name], document);
+  }
+  for (const [index, root] of roots.entries()) add(root, [], roots.length > 1 ? index : undefined);
+}
+
+/** Turns syntax trees into values, in time that is linear in the size of the file. */
+class Resolver {
+  /** Null while the anchored node is being resolved. */
+  private readonly anchors = new Map<string, Value | null>();
+  private repeated = 0;
+
+  constructor(
+    private readonly syntax: YamlSyntax,
+    private readonly settings: SettingsFlattener,
+  ) {}
+
+  resolveDocument(contents: ParsedNode | null): Value {
+    this.anchors.clear();
+    return this.resolve(contents);
+  }
+
+  private resolve(node: ParsedNode | null): Value {
+    if (node === null) return EMPTY;
+    if (isAlias(node)) return this.resolveAlias(node);
+    const { anchor, tag } = node;
+    if (tag !== undefined && !PLAIN_TAG.test(tag))
+      this.settings.note(
+        this.lineOf(node),
+        `ignored the tag ${shortened(tag.replace(TAG_PREFIX, '!!'))}: its value is stored as it is written`,
+      );
+    if (anchor !== undefined) this.anchors.set(anchor, null);
+    const value = isScalar(node)
+      ? this.resolveScalar(node)
+      : isMap(node)
+        ? this.resolveMapping(node)
+        : this.resolveList(node);
+    // A node inside this one may have redefined the anchor, and the later definition counts.
+    if (anchor !== undefined && this.anchors.get(anchor) === null) this.anchors.set(anchor, value);
+    return value;
+  }
+
+  private resolveAlias(node: Alias.Parsed): Value {
+    const value = this.anchors.get(node.source);
+    const alias = `the alias *${shortened(node.source)}`;
+    if (value === undefined)
+      throw this.error(node, `not YAML: ${alias} has no anchor before it in its document`);
+    if (value === null)
+      throw this.error(node, `${alias} is inside the value that it refers to, which gives endless levels`);
+    this.repeat(value.size, node);
+    return value;
+  }
+
+  private repeat(count: number, node: ParsedNode): void {
+    const limit = REPEATED_MAX + Math.floor(this.syntax.text.length / 10);
+    this.repeated += count;
+    if (this.repeated > limit)
+      throw this.error(node, `its aliases and merge keys expand to more than ${limit} values`);
+  }
+
+  private resolveScalar(node: Scalar.Parsed): Value {
+    const text = node.source;
+    const isPlain = node.type === 'PLAIN';
+    if (isPlain && UNUSUAL_SPACE.test(text)) this.checkSpaces(node);
+    const isNull = node.tag === undefined ? isPlain && NULL.test(text) : node.tag === `${TAG_PREFIX}null`;
+    return { type: 'scalar', size: 1, text, isNull };
+  }
+
+  /** To YAML a no-break space is a letter, so one that stands for a space silently changes the structure. */
+  private checkSpaces(node: Scalar.Parsed): void {
+    const { text } = this.syntax;
+    const [start, end] = node.range;
+    let before = start;
+    while (text[before - 1] === ' ' || text[before - 1] === '-') before--;
+    const beginsLine = before === 0 || text[before - 1] === '\n';
+    for (const [index, row] of text.slice(start, end).split('\n').entries()) {
+      const content = row.replace(/^[ \t]+/, '');
+      const isStructural = beginsLine || index > 0 || edgeSpace(content.slice(0, 1)) !== undefined;
+      const space = ((isStructural ? HIDDEN_SYNTAX.exec(content) : null) ??
+        HIDDEN_COMMENT.exec(content))?.[1];
+      if (space !== undefined)
+        throw new TextError(`${spaceProblem(space)}, or put the text in quotes`, this.lineOf(node) + index);
     }
+  }
+
+  private resolveList(node: YAMLSeq.Parsed): Value {
+    const children: Children = new Map();
+    for (const item of node.items)
+      children.set(children.size, { line: this.lineOf(item), value: this.resolve(item) });
+    return collection('list', children);
+  }
+
+  private resolveMapping(node: YAMLMap.Parsed): Value {
+    const children: Children = new Map();
+    const ownNames = new Set<string | number>();
+    /** Names that two merge keys of this mapping give different values. */
+    const disputed = new Map<string | number, ParsedNode>();
+    for (const { key, value: valueNode } of node.items) {
+      const name = this.resolveName(key);
+      const line = this.lineOf(key);
+      const value = this.resolve(valueNode);
+      if (!isMergeKey(key)) {
+        if (ownNames.has(name))
+          throw this.error(key, `not YAML: ${shortened(name) || 'the empty name'} is there twice`);
+        ownNames.add(name);
+        children.set(name, { line, value });
+        continue;
+      }
+      for (const [mergedName, merged] of this.merged(value, key)) {
+        const earlier = children.get(mergedName)?.value;
+        if (earlier === undefined) children.set(mergedName, { line, value: merged });
+        else if (!isSame(earlier, merged)) disputed.set(mergedName, key);
+      }
+    }
+    // Some parsers let the first << win, and others the last.
+    for (const [name, key] of disputed)
+      if (!ownNames.has(name))
+        throw this.error(
+          key,
+          `two merge keys set ${shortened(String(name))}; write <<: [*first, *second], where the first one wins`,
+        );
+    return collection('mapping', children);
+  }
+
+  private resolveName(key: ParsedNode): string {
+    const name = this.resolve(key);
+    if (name.type !== 'scalar')
+      throw this.error(
+        key,
+        `a ${name.type} is used as a name, and only text can become a key; a {{placeholder}} needs quotes`,
+      );
+    const isPlain = isScalar(key) && key.type === 'PLAIN';
+    // Between braces, `a: 1` with such a space would be a name without a value.
+    const space = isPlain ? (edgeSpace(name.text) ?? SPACE_AFTER_COLON.exec(name.text)?.[1]) : undefined;
+    if (space !== undefined) throw this.error(key, `${spaceProblem(space)}, or put the name in quotes`);
+    return name.text;
+  }
+
+  /** What one merge key brings in. In a list of mappings, the first one that has a name wins. */
+  private merged(value: Value, key: ParsedNode): Map<string | number, Value> {
+    const sources = value.type === 'list' ? [...value.children.values()].map((item) => item.value) : [value];
+    const values = new Map<string | number, Value>();
+    for (const source of sources) {
+      if (source.type !== 'mapping')
+        throw this.error(key, 'the merge key << takes a mapping, or a list of mappings');
+      for (const [name, child] of source.children) if (!values.has(name)) values.set(name, child.value);
+    }
+    return values;
+  }
+
+  private lineOf(node: ParsedNode): number {
+    return this.syntax.lineAt(node.range[0]);
+  }
+
+  private error(node: ParsedNode, why: string): TextError {
+    return new TextError(why, this.lineOf(node));
   }
 }
 
-function* settingsOf(tree: Tree, path: Path): Generator<Setting> {
-  if (path.length > DEPTH_MAX) throw new Error(`more than ${DEPTH_MAX} levels`);
-  if (tree !== null && 'text' in tree) {
-    if (path.length > 0) yield { ...tree, path };
-    else if (tree.text) throw new Error('a value without a name');
-    return;
-  }
-  const children = [...(tree?.entries() ?? [])];
-  // It is told with the line of the setting before it.
-  if (children.length === 0) yield { line: 1, path, text: null };
-  for (const [name, child] of children) yield* settingsOf(child, [...path, name]);
+function collection(type: 'mapping' | 'list', children: Children): Value {
+  let size = 1;
+  for (const { value } of children.values()) size += value.size;
+  return { type, size, children };
+}
+
+function isMergeKey(key: ParsedNode): boolean {
+  if (!isScalar(key) || key.source !== '<<') return false;
+  return key.tag === undefined ? key.type === 'PLAIN' : key.tag === `${TAG_PREFIX}merge`;
+}
+
+function isSame(a: Value, b: Value): boolean {
+  return (
+    a === b || (a.type === 'scalar' && b.type === 'scalar' && a.text === b.text && a.isNull === b.isNull)
+  );
 }

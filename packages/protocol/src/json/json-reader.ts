@@ -3,6 +3,7 @@
  * line each value is. Pure.
  */
 import { JSON_DEPTH_MAX } from '../limits.js';
+import { CODE_FENCE_PROBLEM, describeSpace, UNUSUAL_SPACE } from '../text/pasted-text.js';
 
 /** A text that is not valid JSON. `message` begins with the place. */
 export class JsonError extends Error {
@@ -71,17 +72,20 @@ export class JsonReader {
 
   /** The line of an offset, from 1. Fast when offsets ascend. */
   lineAt(offset: number): number {
-    if (offset < this.lineKnownAt) [this.lineKnownAt, this.lineKnown] = [0, 1];
-    for (let end = this.text.indexOf('\n', this.lineKnownAt); end >= 0 && end < offset; ) {
+    if (offset < this.lineKnownAt) [this.lineKnownAt, this.lineKnown, this.lineEnd] = [0, 1, undefined];
+    this.lineEnd ??= this.text.indexOf('\n');
+    while (this.lineEnd >= 0 && this.lineEnd < offset) {
       this.lineKnown++;
-      this.lineKnownAt = end + 1;
-      end = this.text.indexOf('\n', this.lineKnownAt);
+      this.lineKnownAt = this.lineEnd + 1;
+      this.lineEnd = this.text.indexOf('\n', this.lineKnownAt);
     }
     return this.lineKnown;
   }
 
   private lineKnown = 1;
   private lineKnownAt = 0;
+  /** Where that line ends, or -1. Searching again for every value of a long line would take quadratic time. */
+  private lineEnd: number | undefined;
 
   errorAt(offset: number, why: string): JsonError {
     const line = this.lineAt(offset);
@@ -182,6 +186,8 @@ export class JsonReader {
     const c = String.fromCodePoint(this.text.codePointAt(at) ?? 0);
     if (at >= this.text.length) return this.errorAt(at, `it ends here, where ${wanted} is wanted`);
     if (TYPOGRAPHIC_QUOTE.test(c)) return this.errorAt(at, `${c} is a typographic quote; JSON has "`);
+    if (UNUSUAL_SPACE.test(c)) return this.errorAt(at, `${describeSpace(c)} where ${wanted} is wanted`);
+    if (/^(```|~~~)/.test(this.text.slice(at, at + 3))) return this.errorAt(at, CODE_FENCE_PROBLEM);
     if (c === "'") return this.errorAt(at, `' is no quote of JSON; it has "`);
     if (c === '#' || /^\/[/*]/.test(this.text.slice(at, at + 2)))
       return this.errorAt(at, 'JSON has no comments');

@@ -1,0 +1,126 @@
+/** Reads a file for which --format was not given: by its extension, or else by what its text looks like. */
+import { firstContentLine, isBad, type LoadEntry, type LoadItem } from './entry.js';
+import { isEnv } from './env.js';
+import type { LoadFormat } from './formats.js';
+import { isEntryLine } from './json.js';
+import { parseAs, type Source } from './parse.js';
+
+/** Matches JSON, and a comment before it. The parser says what is wrong. */
+const LIKE_JSON = /^\s*([[{]|\/[/*])/;
+const SECTION = /^[ \t]*\[\[? *[^\s"{}[\]][^\n[\]]*\]\]?[ \t]*([;#].*)?$/m;
+
+/** How files of settings and the listings of other stores look. Where two agree, the first one is named. */
+const LOOKS = new Map<LoadFormat, (text: string) => boolean>([
+  ['toml', (text) => SECTION.test(text)],
+  ['ini', (text) => SECTION.test(text) || /^;/m.test(text)],
+  ['yaml', (text) => /^(---|%YAML|[^:=]+:(\s|$))/.test(firstContentLine(text))],
+  ['consul-text', (text) => /^[^\s:=]+:/.test(text)],
+  // Any two lines could be a key and its value, so the key must have a folder.
+  ['etcd-text', (text) => /^[^\s:=/]*\/[^\s:=]*\n/.test(text)],
+]);
+
+const UNKNOWN =
+  'not JSON, not a table with the columns key and value, and not NAME=value; say what it is with --format';
+
+/** Reads the file in the format that its name stands for, and in no other. */
+export async function readNamed(format: LoadFormat, source: Source): Promise<LoadItem[]> {
+  if (format === 'json') return parseAs('auto', source);
+  // INI and .properties would accept the lines of a dump, and make nonsense of them.
+  if ((format === 'ini' || format === 'properties') && isDump(source.text))
+    return [{ line: 1, problem: `it is JSON, but its name says ${format}`, isFatal: true }];
+  const items = await parseAs(format, source);
+  const isSettings = format !== 'csv' && format !== 'tsv' && format !== 'env';
+  return isSettings ? [{ line: 1, note: `read as ${format}` }, ...items] : items;
+}
+
+/** Finds out the format from the text. JSON, tables and NAME=value come first. */
+export async function readUnnamed(source: Source): Promise<LoadItem[]> {
+  const { text } = source;
+  if (isJson(text)) return parseAs('auto', source);
+  if (await isTable(text)) return parseAs('csv', source);
+  let likely = [...LOOKS].filter(([, looks]) => looks(text)).map(([format]) => format);
+  if (isEnv(text)) {
+    const items = await parseAs('env', source);
+    if (!items.some(isBad)) return [...(await noteOnToml(items, source)), ...items];
+    likely = likely.filter((format) => format === 'toml' || format === 'ini');
+    if (likely.length === 0) return items;
+  }
+  const readings: { format: LoadFormat; items: LoadItem[] }[] = [];
+  for (const format of likely) readings.push({ format, items: await parseAs(format, source) });
+  const [first, ...others] = readings.filter(({ items }) => !items.some(isBad));
+  if (first === undefined) {
+    // The format that got furthest is the likeliest.
+    const [{ line, problem } = { line: 1, problem: UNKNOWN }] = readings
+      .flatMap(({ items }) => items.filter(isBad))
+      .sort((a, b) => b.line - a.line);
+    // Broken YAML often passes as INI, and would lose its folders.
+    const advice = likely.includes('yaml') ? '' : await firstThatReads(LOOKS.keys(), source);
+    return [{ line, problem: problem + advice, isFatal: true }];
+  }
+  const other = others.find(({ items }) => !haveSameEntries(items, first.items));
+  if (other === undefined) return [{ line: 1, note: `read as ${first.format}` }, ...first.items];
+  const problem = `--format ${first.format} and --format ${other.format} read different entries from it; say which is meant`;
+  return [{ line: 1, problem, isFatal: true }];
+}
+
+/** Names a format that reads a file which is not what its name says. Empty when there is none. */
+export async function adviceForNamed(format: LoadFormat, source: Source): Promise<string> {
+  const { text } = source;
+  if (isDump(text)) return format === 'json' ? '' : '; --format jsonl would read it';
+  const candidates: LoadFormat[] = [];
+  if (isJson(text)) candidates.push('json');
+  if (await isTable(text)) candidates.push('csv', 'tsv');
+  if (isEnv(text)) candidates.push('env');
+  // Broken YAML often passes as INI or as a listing, and broken JSON as YAML, with other entries than were meant.
+  if (format !== 'yaml' && !isJson(text))
+    for (const [candidate, looks] of LOOKS) if (looks(text)) candidates.push(candidate);
+  return firstThatReads(
+    candidates.filter((candidate) => candidate !== format),
+    source,
+  );
+}
+
+async function firstThatReads(formats: Iterable<LoadFormat>, source: Source): Promise<string> {
+  for (const format of formats)
+    if (!(await parseAs(format, { ...source, isGuess: false })).some(isBad))
+      return `; --format ${format} would read it`;
+  return '';
+}
+
+/** TOML without a [table] is also NAME=value, but its arrays and escapes mean something else. */
+async function noteOnToml(asEnv: readonly LoadItem[], source: Source): Promise<LoadItem[]> {
+  if (!/[[{\\]/.test(source.text)) return [];
+  const asToml = await parseAs('toml', source);
+  if (asToml.some(isBad) || haveSameEntries(asEnv, asToml)) return [];
+  return [{ line: 1, note: 'read as env; it is also TOML, and --format toml reads other entries from it' }];
+}
+
+function isJson(text: string): boolean {
+  // [section] begins as JSON does.
+  return LIKE_JSON.test(text) && !(SECTION.exec(text.trimStart())?.index === 0 && /[=:]/.test(text));
+}
+
+function isDump(text: string): boolean {
+  return isEntryLine(firstContentLine(text));
+}
+
+async function isTable(text: string): Promise<boolean> {
+  return (await import('./table.js')).findHeader(text) !== undefined;
+}
+
+function haveSameEntries(a: readonly LoadItem[], b: readonly LoadItem[]): boolean {
+  const isEntry = (item: LoadItem): item is LoadEntry => 'key' in item;
+  const left = a.filter(isEntry);
+  const right = b.filter(isEntry);
+  return (
+    left.length === right.length &&
+    left.every(({ key, value }, index) => {
+      const other = right[index];
+      return (
+        other !== undefined &&
+        Buffer.compare(key, other.key) === 0 &&
+        Buffer.compare(value, other.value) === 0
+      );
+    })
+  );
+}

@@ -1,0 +1,101 @@
+/**
+ * Reads NAME=value, with quotes, comments and `export`. A name may be any key, even with slashes. As in a shell, a #
+ * begins a comment only after a space. Libraries for such files cut values at any #, and skip lines that they do not
+ * understand. Variables are not expanded. Pure.
+ */
+import { describeSpace, UNUSUAL_SPACE } from '@kvd/protocol';
+import type { Encoding } from '../io/bytes.js';
+import { firstContentLine, lineEndsIn, type LoadItem, readEntry, typographicQuotes } from './entry.js';
+import { edgeSpace, spaceProblem } from './paste-errors.js';
+
+/** Matches up to the equals sign. The group is the name. */
+const NAME = /[ \t]*(?:export[ \t]+)?([^\s=#'"`]+)[ \t]*=/y;
+const OPENING_QUOTE = /[ \t]*['"`]/y;
+const REST_OF_LINE = /[^\r\n]*/y;
+const AFTER_QUOTE = /^(?:[ \t]*$|[ \t]+#)/;
+const ESCAPE = /\\([nr"\\$`])/g;
+/** Matches an unusual space that hides an opening quote or a comment. */
+const HIDDEN_SYNTAX = new RegExp(`^[ \\t]*(${UNUSUAL_SPACE.source})\\s*['"\`]|(${UNUSUAL_SPACE.source})#`);
+/** Matches what Java would unescape, or join to the next line. */
+const LIKE_PROPERTIES = /\\(?:[:=]|u[0-9a-fA-F]{4}|$)/;
+
+/** True when the first line that is not blank or a comment is NAME=value. */
+export function isEnv(text: string): boolean {
+  return /^[ \t]*(?:export[ \t]+)?[^\s=#'"`,;]+[ \t]*=/.test(firstContentLine(text));
+}
+
+export function readEnv(text: string, encoding: Encoding): LoadItem[] {
+  const items: LoadItem[] = [];
+  let line = 1;
+  for (let at = 0; at < text.length; ) {
+    const statement = readStatement(text, at, line, encoding);
+    const next = statement.end + (text.startsWith('\r\n', statement.end) ? 2 : 1);
+    items.push(...statement.items);
+    line += lineEndsIn(text.slice(at, next));
+    at = next;
+  }
+  return items;
+}
+
+/** Reads one line, or several if a quoted value spans them. `end` is the offset of the last line end. */
+function readStatement(
+  text: string,
+  start: number,
+  line: number,
+  encoding: Encoding,
+): { end: number; items: LoadItem[] } {
+  const row = restOfLine(text, start);
+  const end = start + row.length;
+  if (/^\s*(#|$)/.test(row)) return { end, items: [] };
+  NAME.lastIndex = start;
+  const key = NAME.exec(text)?.[1];
+  if (key === undefined) return { end, items: [{ line, problem: 'not NAME=value' }] };
+  const hidden = edgeSpace(key);
+  if (hidden !== undefined) return { end, items: [{ line, problem: spaceProblem(hidden) }] };
+  OPENING_QUOTE.lastIndex = NAME.lastIndex;
+  if (!OPENING_QUOTE.test(text))
+    return { end, items: readUnquoted(key, text.slice(NAME.lastIndex, end), line, encoding) };
+  const opening = OPENING_QUOTE.lastIndex - 1;
+  const closing = closingQuote(text, opening);
+  const rest = closing < 0 ? undefined : restOfLine(text, closing + 1);
+  if (rest === undefined || !AFTER_QUOTE.test(rest))
+    return { end, items: [{ line, problem: 'a quote is not closed, or something follows it' }] };
+  const written = text.slice(opening + 1, closing);
+  const value = text[opening] === '"' ? written.replace(ESCAPE, unescaped) : written;
+  return { end: closing + 1 + rest.length, items: [readEntry({ key, value }, line, encoding, key)] };
+}
+
+function readUnquoted(key: string, rest: string, line: number, encoding: Encoding): LoadItem[] {
+  const comment = rest.search(/[ \t]#/);
+  const written = comment < 0 ? rest : rest.slice(0, comment);
+  const value = written.trim();
+  const hiding = HIDDEN_SYNTAX.exec(written);
+  const problem = hiding === null ? typographicQuotes(value) : spaceProblem(hiding[1] ?? hiding[2] ?? '');
+  if (problem !== '') return [{ line, problem }];
+  const items = [readEntry({ key, value }, line, encoding, key)];
+  const space = UNUSUAL_SPACE.exec(written.replace(value, ''))?.[0];
+  if (space !== undefined) items.push({ line, note: `${describeSpace(space)} was read as a space` });
+  if (LIKE_PROPERTIES.test(value))
+    items.push({ line, note: 'its backslashes are stored; --format properties reads them as Java does' });
+  return items;
+}
+
+function restOfLine(text: string, at: number): string {
+  REST_OF_LINE.lastIndex = at;
+  return REST_OF_LINE.exec(text)?.[0] ?? '';
+}
+
+/** Returns -1 when the quote is not closed. A backslash escapes only between double quotes. */
+function closingQuote(text: string, opening: number): number {
+  const quote = text.charAt(opening);
+  if (quote !== '"') return text.indexOf(quote, opening + 1);
+  for (let at = opening + 1; at < text.length; at++) {
+    if (text[at] === '"') return at;
+    if (text[at] === '\\') at++;
+  }
+  return -1;
+}
+
+function unescaped(_: string, c: string): string {
+  return c === 'n' ? '\n' : c === 'r' ? '\r' : c;
+}

@@ -1,0 +1,124 @@
+/**
+ * Reads [section], NAME = value and NAME: value. Programs disagree on the rest of INI, so each choice is reported. The
+ * `ini` library takes `host: a` for a name, cuts values at any ; or #, and knows no line numbers. Pure.
+ */
+import { describeSpace, TextError, UNUSUAL_SPACE, ZERO_WIDTH_SPACE } from '@kvd/protocol';
+import { type LineNote, shortened, typographicQuotes } from './entry.js';
+import { edgeSpace, spaceProblem } from './paste-errors.js';
+import type { SettingsFlattener } from './settings.js';
+
+const SECTION = /^\[([^[\]]+)\]\s*(?:[;#].*)?$/s;
+/** A name alone, as MySQL's skip-networking. */
+const FLAG = /^[\w.-]+$/;
+const QUOTED = /^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$/s;
+/** #fff at the start of a value is a colour. */
+const COMMENT = /(?:(?:^|\s)(?:;|#\s)|\s#).*/s;
+/** Matches the start of a setting, but not a version constraint such as bar==1.0. The group is the delimiter. */
+const LIKE_SETTING = /^[\w.-]+\s*(=(?!=)|:(?=\s))/;
+
+/** A setting that more deeply indented lines may still continue. */
+interface OpenSetting {
+  readonly line: number;
+  readonly indent: number;
+  readonly path: readonly string[];
+  /** Undefined for a name without a value. */
+  readonly delimiter: string | undefined;
+  /** The lines of the value so far. The first one has its quotes, and no comment. */
+  readonly rows: string[];
+  readonly notes: LineNote[];
+}
+
+/** @throws TextError for a line that is neither a section, a setting, a continuation nor a comment */
+export function readIni(text: string, settings: SettingsFlattener): void {
+  let section: readonly string[] = [];
+  let open: OpenSetting | undefined;
+  let blankRows = 0;
+  for (const [index, row] of text.split('\n').entries()) {
+    const line = index + 1;
+    const content = row.trim();
+    if (content === '') blankRows++;
+    if (/^([;#]|$)/.test(content)) continue;
+    const indent = row.search(/\S/);
+    const above = open?.delimiter !== undefined && indent > open.indent ? open : undefined;
+    if (above !== undefined && isContinuation(content, above)) {
+      // As in Python's configparser, blank lines inside a value belong to it, and those after it do not.
+      above.rows.push('\n'.repeat(blankRows) + content);
+      above.notes.push({ line, note: `it is indented, so it continues the value of ${nameOf(above)}` });
+    } else {
+      if (open !== undefined) finish(open, settings);
+      if (above !== undefined)
+        settings.note(
+          line,
+          `it is indented, but does not continue the value of ${nameOf(above)}; for that, begin the value on a line of its own`,
+        );
+      const header = readSection(content);
+      section = header ?? section;
+      open = header === undefined ? readSetting(content, line, indent, section) : undefined;
+    }
+    blankRows = 0;
+  }
+  if (open !== undefined) finish(open, settings);
+}
+
+/**
+ * Python continues a value with every indented line, while git, MySQL and PHP ignore indentation. An indented line
+ * therefore stands by itself only if it looks like a setting or a section, and the value above looks complete.
+ */
+function isContinuation(content: string, { rows, delimiter }: OpenSetting): boolean {
+  const [first = ''] = rows;
+  if (rows.length > 1 || first === '') return true;
+  if (SECTION.test(content)) return false;
+  const own = LIKE_SETTING.exec(content)?.[1];
+  // The value is a list of assignments, as tox's setenv, or prose with a colon.
+  return own === undefined || LIKE_SETTING.test(first) || (own === ':' && delimiter === '=');
+}
+
+/** Returns the names of a section. Git's [remote "origin"] has two. */
+function readSection(content: string): string[] | undefined {
+  const name = SECTION.exec(content)?.[1]?.trim();
+  if (!name) return undefined;
+  const quote = name.search(/\s"/);
+  if (quote < 0 || quote + 2 === name.length || !name.endsWith('"')) return [name];
+  return [name.slice(0, quote).trim(), name.slice(quote + 2, -1)].filter(Boolean);
+}
+
+function readSetting(content: string, line: number, indent: number, section: readonly string[]): OpenSetting {
+  const at = content.search(/[=:]/);
+  const isFlag = section.length > 0 && FLAG.test(content);
+  if (!isFlag && (at <= 0 || content.startsWith('[')))
+    throw new TextError('not [section], NAME = value or NAME: value', line);
+  const name = isFlag ? content : content.slice(0, at).trim();
+  const written = isFlag ? '' : content.slice(at + 1).trim();
+  const hidden = ZERO_WIDTH_SPACE.exec(edgeSpace(name) ?? '')?.[0];
+  const problem = hidden === undefined ? typographicQuotes(written) : spaceProblem(hidden);
+  if (problem !== '') throw new TextError(problem, line);
+  const notes: LineNote[] = [];
+  if (isFlag) notes.push({ line, note: `${shortened(name)} has no value, and is stored empty` });
+  const space = UNUSUAL_SPACE.exec(content.slice(name.length, content.length - written.length))?.[0];
+  if (space !== undefined) notes.push({ line, note: `${describeSpace(space)} was read as a space` });
+  const value = withoutComment(written, line, notes);
+  if (value.endsWith('\\'))
+    notes.push({ line, note: 'the backslash at its end is stored; only indentation continues a value' });
+  return { line, indent, path: [...section, name], delimiter: content[at], rows: [value], notes };
+}
+
+function withoutComment(written: string, line: number, notes: LineNote[]): string {
+  if (QUOTED.test(written)) return written.slice(0, written.indexOf(written.charAt(0), 1) + 1);
+  const comment = COMMENT.exec(written);
+  if (comment === null) return written;
+  const shown = shortened(comment[0].trim());
+  notes.push({ line, note: `left out the comment '${shown}'; in quotes it is part of the value` });
+  return written.slice(0, comment.index).trim();
+}
+
+function finish({ line, path, rows, notes }: OpenSetting, settings: SettingsFlattener): void {
+  const text = rows.join('\n').trimStart();
+  const quoted = rows.length === 1 ? QUOTED.exec(text) : null;
+  for (const each of notes) if (each.line === line) settings.note(line, each.note);
+  settings.add({ line, path, text: quoted?.[1] ?? quoted?.[2] ?? text });
+  for (const each of notes) if (each.line > line) settings.note(each.line, each.note);
+}
+
+function nameOf({ path }: OpenSetting): string {
+  return shortened(path.map(shortened).join('/'));
+}

@@ -1,0 +1,50 @@
+/** Reads the text that etcdctl and consul print for a range of keys. Pure. */
+import { TextError } from '@kvd/protocol';
+import { KEYS_ONLY } from './entry.js';
+import type { SettingsFlattener } from './settings.js';
+
+/** Reads what `etcdctl get --prefix` prints: a line with the key, and one with its value. @throws TextError */
+export function readEtcdText(text: string, settings: SettingsFlattener, isGuess = false): void {
+  const rows = text.replace(/\n$/, '').split('\n');
+  const pairs: Pair[] = [];
+  const end = rows.findLastIndex(Boolean);
+  for (let at = 0; at <= end; at += 2) pairs.push([at + 1, rows[at], rows[at + 1]]);
+  if (pairs.length > 0 && pairs.every(([, , value]) => value === '')) throw new TextError(KEYS_ONLY);
+  listing(pairs, settings, 'etcdctl get -w json', isGuess);
+}
+
+/** Reads what `consul kv get -recurse` prints: KEY:VALUE on each line. @throws TextError */
+export function readConsulText(text: string, settings: SettingsFlattener, isGuess = false): void {
+  const rows = text.split('\n');
+  while (rows.length > 1 && rows.at(-1) === '') rows.pop();
+  // With a blank after the colon, it is more likely a line of YAML in a value.
+  listing(
+    rows.map((row, index) => [index + 1, ...row.split(/:(?! )(.*)/s, 2)]),
+    settings,
+    'consul kv export',
+    isGuess,
+  );
+}
+
+type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
+
+/**
+ * Both programs print a value of several lines as it is, so its lines look like keys. Mostly that shows, because
+ * they print keys in order. `exact` is the command whose output leaves no doubt. While the format is only a guess, a
+ * key without a folder among keys with one is taken for such a line, too.
+ */
+function listing(pairs: readonly Pair[], settings: SettingsFlattener, exact: string, isGuess: boolean): void {
+  const doubt = `values of several lines cannot be told from keys in this text; load reads them from ${exact}`;
+  const [folder] = /^\/?[^/]+\//.exec(pairs[0]?.[1] ?? '') ?? [];
+  let before = '';
+  settings.note(1, doubt);
+  for (const [line, key = '', text] of pairs) {
+    const isInOrder =
+      Buffer.from(key).compare(Buffer.from(before)) > 0 && !(isGuess && folder && !key.includes('/'));
+    const isInPlace = isInOrder || (folder && key.startsWith(folder) && before.startsWith(folder));
+    if (text === undefined || !isInPlace || /^[\s"{}[\]]/.test(key))
+      throw new TextError(`no key with its value begins here: ${doubt}`, line);
+    before = key;
+    settings.add({ line, path: [key], text });
+  }
+}

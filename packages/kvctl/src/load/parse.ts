@@ -1,0 +1,88 @@
+/** Parses a whole file in one format. The larger parsers are loaded only when they are needed. */
+import { TextError } from '@kvd/protocol';
+import type { Encoding } from '../io/bytes.js';
+import type { LoadItem } from './entry.js';
+import { readEnv } from './env.js';
+import type { LoadFormat } from './formats.js';
+import { readIni } from './ini.js';
+import { readJson } from './json.js';
+import { readConsulText, readEtcdText } from './listings.js';
+import { readProperties } from './properties.js';
+import { SettingsFlattener } from './settings.js';
+
+export interface Source {
+  /** With LF at the end of each line. */
+  readonly text: string;
+  /** With the line ends of the file, which belong to a value in quotes. */
+  readonly whole: string;
+  readonly encoding: Encoding;
+  /** True when --format was not given. */
+  readonly isGuess: boolean;
+}
+
+/** A reason why the file as a whole cannot be read. Unlike a bad entry, --from-line cannot skip it. */
+export function problemOf(error: unknown): LoadItem {
+  if (!(error instanceof TextError)) throw error;
+  return { line: error.line ?? 1, problem: error.why, isFatal: true };
+}
+
+/** Returns the entries, notes and problems of the file. `auto` is any of the formats that are JSON. */
+export async function parseAs(format: LoadFormat, source: Source): Promise<LoadItem[]> {
+  return parse(format, source).catch((error: unknown) => [problemOf(error)]);
+}
+
+async function parse(format: LoadFormat, { text, whole, encoding, isGuess }: Source): Promise<LoadItem[]> {
+  const settings = new SettingsFlattener(encoding, text.length);
+  switch (format) {
+    case 'auto':
+    case 'jsonl':
+    case 'json':
+    case 'etcd':
+    case 'consul':
+      return readJson(text, format, encoding);
+    case 'env':
+      return readEnv(whole, encoding);
+    case 'csv':
+    case 'tsv': {
+      // Spreadsheets save tables with any separator under either extension.
+      const separators = isGuess ? undefined : format === 'tsv' ? ['\t'] : [',', ';', '|'];
+      const { readTable } = await import('./table.js');
+      return withoutStackTraces(() => readTable(whole, encoding, separators));
+    }
+    case 'yaml': {
+      const { readYaml } = await import('./yaml.js');
+      withoutStackTraces(() => readYaml(text, settings));
+      break;
+    }
+    case 'toml':
+      (await import('./toml.js')).readToml(whole, settings);
+      break;
+    case 'ini':
+      readIni(text, settings);
+      break;
+    case 'properties':
+      readProperties(text, settings);
+      break;
+    case 'etcd-text':
+      readEtcdText(text, settings, isGuess);
+      break;
+    case 'consul-text':
+      readConsulText(text, settings, isGuess);
+      break;
+  }
+  return settings.items;
+}
+
+/**
+ * The CSV parser creates an Error for every short row, and the YAML parser for every mistake. Their stack traces would
+ * take most of the time and memory.
+ */
+function withoutStackTraces<T>(run: () => T): T {
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
+  try {
+    return run();
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
+  }
+}

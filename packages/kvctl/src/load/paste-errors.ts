@@ -1,0 +1,82 @@
+/** Finds out whether a no-break space or a Markdown code fence is why a file cannot be read, in any format. Pure. */
+import {
+  CODE_FENCE,
+  CODE_FENCE_PROBLEM,
+  describeSpace,
+  UNUSUAL_SPACE,
+  ZERO_WIDTH_SPACE,
+} from '@kvd/protocol';
+import { type BadEntry, type LineNote, shortened } from './entry.js';
+
+/** The problem of an unusual space where the syntax needs an ordinary one, or none. */
+export function spaceProblem(space: string): string {
+  const remedy = ZERO_WIDTH_SPACE.test(space) ? 'delete it' : 'replace it with an ordinary space';
+  return `${describeSpace(space)} is in this line; ${remedy}`;
+}
+
+/** The unusual space that `text` begins or ends with. */
+export function edgeSpace(text: string): string | undefined {
+  return UNUSUAL_SPACE.exec(text.slice(0, 1) + text.slice(-1))?.[0];
+}
+
+/** Reports an invisible character at the edge of a key or value, where it is rarely intended. */
+export function noteOnEdgeSpace(key: string, value: string, line: number): LineNote[] {
+  const inKey = edgeSpace(key);
+  const space = inKey ?? edgeSpace(value);
+  if (space === undefined) return [];
+  const what = `${inKey === undefined ? 'the value of' : 'the key'} ${shortened(key)}`;
+  return [{ line, note: `${what} begins or ends with ${describeSpace(space)}, which is stored too` }];
+}
+
+/** No file begins with a fence on purpose, even where its format would accept one. */
+export function leadingFence(text: string): BadEntry | undefined {
+  const start = text.search(/\S/);
+  if (start < 0) return undefined;
+  const end = text.indexOf('\n', start);
+  if (!CODE_FENCE.test(text.slice(start, end < 0 ? undefined : end))) return undefined;
+  return { line: text.slice(0, start).split('\n').length, problem: CODE_FENCE_PROBLEM };
+}
+
+/**
+ * A fence or an unusual space may be legitimate, inside a value. It is therefore blamed only if the reader gets further
+ * without it.
+ *
+ * @param firstProblem reads a repaired text in the same way as the one that gave `bad`
+ */
+export async function findPasteError(
+  text: string,
+  bad: BadEntry,
+  firstProblem: (text: string) => Promise<BadEntry | undefined>,
+): Promise<BadEntry | undefined> {
+  const helps = async (repaired: string): Promise<boolean> =>
+    ((await firstProblem(repaired))?.line ?? Infinity) > bad.line;
+  const rows = text.split('\n');
+  const isFence = (row: string): boolean => CODE_FENCE.test(row);
+  const first = rows.findIndex(isFence);
+  if (first >= 0) {
+    const last = rows.findLastIndex(isFence);
+    const isInside = (index: number): boolean =>
+      first === last ? index !== first : index > first && index < last;
+    if (first + 1 === bad.line) return { line: bad.line, problem: CODE_FENCE_PROBLEM };
+    if (await helps(rows.map((row, index) => (isInside(index) ? row : '')).join('\n')))
+      return blame(first + 1, CODE_FENCE_PROBLEM, bad);
+  }
+  if (!UNUSUAL_SPACE.test(text)) return undefined;
+  const repaired = text
+    .replace(new RegExp(ZERO_WIDTH_SPACE, 'g'), '')
+    .replace(new RegExp(UNUSUAL_SPACE, 'g'), ' ');
+  if (!(await helps(repaired))) return undefined;
+  const hasSpace = (row: string): boolean => UNUSUAL_SPACE.test(row);
+  const before = rows.slice(0, bad.line).findLastIndex(hasSpace);
+  const index = before < 0 ? rows.findIndex(hasSpace) : before;
+  const problem = spaceProblem(UNUSUAL_SPACE.exec(rows[index] ?? '')?.[0] ?? '');
+  // The reader may have named the character itself, and more exactly.
+  return /\(U\+[\dA-F]{4}\)/.test(bad.problem) ? bad : blame(index + 1, problem, bad);
+}
+
+function blame(line: number, problem: string, symptom: BadEntry): BadEntry {
+  return {
+    line,
+    problem: line === symptom.line ? problem : `${problem} (line ${symptom.line}: ${symptom.problem})`,
+  };
+}

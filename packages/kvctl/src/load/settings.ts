@@ -1,0 +1,138 @@
+/**
+ * Flattens nested settings into entries: the path of each value becomes its key. It refuses a file in which two
+ * settings would overwrite or extend each other by accident, and one that expands beyond the limits. Pure.
+ */
+import { TextError } from '@kvd/protocol';
+import type { Encoding } from '../io/bytes.js';
+import { type LoadItem, readEntry, shortened } from './entry.js';
+import { noteOnEdgeSpace } from './paste-errors.js';
+
+/** The names and list indexes that lead to a value. */
+export type Path = readonly (string | number)[];
+
+export interface Setting {
+  readonly line: number;
+  readonly path: Path;
+  /** As it was written, without quotes and escapes. Null for null, and for an empty list or table. */
+  readonly text: string | null;
+}
+
+/** The deepest nesting of YAML and TOML. */
+export const DEPTH_MAX = 100;
+export const TOO_DEEP = `it is nested more than ${DEPTH_MAX} levels deep`;
+
+/** Keeps the entries of the largest file within the heap that Node.js has by default. */
+const SETTINGS_MAX = 2_000_000;
+
+export function tooMany(limit: number, what: string): string {
+  return `it has more than ${limit} ${what}; split it, or convert it to JSON lines, which may have any size`;
+}
+
+/** Aliases repeat values and every key repeats its path, so the entries may be far larger than their file. */
+const EXPANDED_LENGTH_MIN = 64 * 1024 * 1024;
+const EXPANSION_FACTOR_MAX = 16;
+
+/** A name that some document of the file uses. */
+interface Claim {
+  readonly document: number;
+  readonly line: number;
+  /** Only for a mapping, which other documents may add names to. */
+  readonly children: Map<string | number, Claim> | undefined;
+}
+
+export class SettingsFlattener {
+  readonly items: LoadItem[] = [];
+  /** Never decreases, or --from-line would skip entries that a YAML merge key has reordered. */
+  private line = 1;
+  private count = 0;
+  private length = 0;
+  private readonly lengthMax: number;
+  private readonly explained = new Set<string>();
+  /** For each key, the line of its setting and where the names of its path end. */
+  private readonly sources = new Map<string, { readonly line: number; readonly shape: string }>();
+  private readonly claims = new Map<string | number, Claim>();
+
+  constructor(
+    private readonly encoding: Encoding,
+    fileLength: number,
+  ) {
+    this.lengthMax = Math.max(EXPANDED_LENGTH_MIN, EXPANSION_FACTOR_MAX * fileLength);
+  }
+
+  note(line: number, note: string): void {
+    this.items.push({ line, note });
+  }
+
+  /**
+   * @param document the number of its document, in a file that has several
+   * @throws TextError when the setting conflicts with an earlier one, or exceeds the limit
+   */
+  add(setting: Setting, document?: number): void {
+    const { path, text: value } = setting;
+    const line = Math.max(this.line, setting.line);
+    this.line = line;
+    if (++this.count > SETTINGS_MAX) throw new TextError(tooMany(SETTINGS_MAX, 'settings'), line);
+    const key = path.join('/');
+    this.length += key.length + (value?.length ?? 0);
+    if (this.length > this.lengthMax)
+      throw new TextError(
+        `its keys and values expand to more than ${Math.floor(this.lengthMax / 2 ** 20)} MiB`,
+        line,
+      );
+    if (document !== undefined) this.claim(setting, document);
+    if (value === null) {
+      if (key !== '') this.note(line, `left out ${shortened(key)}: it is null or empty`);
+      return;
+    }
+    this.checkCollision(key, setting);
+    this.explain(key, path, line);
+    this.items.push(
+      readEntry({ key, value }, line, this.encoding, key),
+      ...noteOnEdgeSpace(key, value, line),
+    );
+  }
+
+  /** Shows the first path that became a folder, and the first list. */
+  private explain(key: string, path: Path, line: number): void {
+    const isInList = path.some((name) => typeof name === 'number');
+    const rule = isInList ? 'items of lists are numbered' : 'paths are folders';
+    if ((!isInList && path.length === 1) || this.explained.has(rule)) return;
+    this.explained.add(rule);
+    this.note(line, `${rule}: ${shortened(path.join(' > '))} became the key ${shortened(key)}`);
+  }
+
+  /** Two different paths give the same key only if a name contains a slash. */
+  private checkCollision(key: string, { path, line }: Setting): void {
+    const hasSlash = path.some((name) => typeof name === 'string' && name.includes('/'));
+    const shape = hasSlash ? path.map((name) => String(name).length).join() : '';
+    const earlier = this.sources.get(key);
+    if (earlier !== undefined && earlier.shape !== shape)
+      throw new TextError(
+        `this setting and another one in line ${earlier.line} would both become the key ${shortened(key)}; rename one of them`,
+        line,
+      );
+    this.sources.set(key, { line, shape });
+  }
+
+  /** Documents may share mappings. If they shared a value or a list, the result would be a blend of them. */
+  private claim({ path, line }: Setting, document: number): void {
+    let claims = this.claims;
+    for (const [index, name] of path.entries()) {
+      const isMapping = typeof name === 'string' && typeof path[index + 1] === 'string';
+      // A list at the top of a document is claimed as a whole.
+      const claimed = typeof name === 'number' ? 0 : name;
+      const claim = claims.get(claimed) ?? { document, line, children: isMapping ? new Map() : undefined };
+      claims.set(claimed, claim);
+      if (isMapping && claim.children !== undefined) {
+        claims = claim.children;
+        continue;
+      }
+      if (claim.document === document) return;
+      const what = claimed === 0 ? 'are lists' : `set ${shortened(path.slice(0, index + 1).join('/'))}`;
+      throw new TextError(
+        `the file has several documents, and both this one and the one at line ${claim.line} ${what}; load each document by itself, with its own --under`,
+        line,
+      );
+    }
+  }
+}
