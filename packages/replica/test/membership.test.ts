@@ -577,6 +577,58 @@ test('leadership is handed to a voter that has caught up', (t) => {
   t.end();
 });
 
+/** Replica 1 has stepped down for a `move-leader` to `replicaId`, and no next leader is known yet. */
+function handingOver(replicaId: ReplicaId, stage = new Stage(configurationOf([1, 2, 3]))): [Stage, Pending] {
+  stage.leader = 1;
+  stage.isEstablished = true;
+  const pending = stage.run(LONG).ask({ type: 'move-leader', replicaId });
+  stage.run(REPORT_TICKS);
+  stage.leader = stage.isEstablished ? 1 : 0;
+  return [stage.run(ELECTION_TICKS), pending];
+}
+
+test('a hand-over is answered once the successor leads', (t) => {
+  const [stage] = handingOver(2);
+  t.strictSame([stage.handedTo, stage.answer], [[2], undefined]);
+  stage.leader = 2;
+  t.match(stage.run(1).report, {
+    leader: 2,
+    members: [{ leader: false }, { leader: true }, { leader: false }],
+  });
+
+  const [any] = handingOver(0);
+  any.leader = 3;
+  t.strictSame(
+    [any.handedTo, any.run(1).report.leader],
+    [[2], 3],
+    'without a name, any other leader will do',
+  );
+
+  const [silent, pending] = handingOver(2);
+  pending.expire();
+  t.match(silent.answer, { code: 'KVD_OUTCOME_UNKNOWN' }, 'the successor may yet take over');
+  t.end();
+});
+
+test('a hand-over that ends at the wrong leader is retried, but not for ever', (t) => {
+  // The stage answers a request that is to be retried with KVD_UNAVAILABLE.
+  const RETRIED = { code: 'KVD_UNAVAILABLE', message: /replica 2 did not take over/ };
+  const [stage] = handingOver(2);
+  stage.leader = 3;
+  t.match(stage.run(1).answer, RETRIED);
+  handingOver(0, stage);
+  stage.leader = 1;
+  stage.isEstablished = true;
+  t.match(stage.run(1).answers, [RETRIED, RETRIED], 'also when the old leader is elected again');
+
+  handingOver(2, stage);
+  t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED', message: /replica 2 was asked 2 times/ });
+  t.strictSame(stage.handedTo, [2, 2], 'the leader stays');
+  handingOver(2, stage.run(25 * ELECTION_TICKS));
+  t.strictSame(stage.handedTo, [2, 2, 2], 'later it tries again');
+  t.end();
+});
+
 test('W1: heldThrough is what every data voter has, and never falls', (t) => {
   const stage = new Stage(configurationOf([1, 2, 3], { 3: 'witness' }));
   stage.speaks(identity(3), { durable: 5, witness: true });

@@ -7,6 +7,7 @@ import { MembersClient } from '../members/members-client.js';
 import { progressOf } from '../members/members-goal.js';
 import { MembersProgress } from '../members/members-progress.js';
 import { canBe, doneText, membersText, planText, toleranceText } from '../members/members-text.js';
+import { moveLeader } from '../members/move-leader.js';
 import { refuseSeveralClusters } from '../replicas.js';
 import { Stop } from '../stop.js';
 
@@ -56,7 +57,11 @@ export async function memberChange(
   { force, waitMs }: ChangeOptions,
 ): Promise<ExitCode> {
   const client = await clientOf(context);
-  const leaderBefore = change.type === 'move-leader' ? (await client.ask()).leader : 0;
+  if (change.type === 'move-leader') {
+    if (waitMs > 0) return memberMoveLeader(context, client, change, waitMs);
+    // Finds a replica that answers, because the request gives all of its time to the first one.
+    await client.ask();
+  }
   const asked = await client.request({ change, plan: false, force });
   if (waitMs === 0) {
     await context.out.result(asked, asked.message);
@@ -64,7 +69,7 @@ export async function memberChange(
   }
   const stop = new Stop(context.stop);
   try {
-    const report = await waitUntilDone(context, client, { change, asked, leaderBefore, waitMs, stop });
+    const report = await waitUntilDone(context, client, { change, asked, waitMs, stop });
     if (report === null) return stop.by === null ? EXIT.negative : stop.exitCode;
     const { message, steps } = asked;
     // It may have been removed earlier, or be a slip of the pen.
@@ -78,10 +83,31 @@ export async function memberChange(
   }
 }
 
+/** Exits with 1 when another replica leads in the end. Nothing goes on in the background then. */
+async function memberMoveLeader(
+  { out, stop }: Context,
+  client: MembersClient,
+  change: MemberChange & { readonly type: 'move-leader' },
+  waitMs: number,
+): Promise<ExitCode> {
+  const deadlineMs = performance.now() + waitMs;
+  const mayRepeat = (): boolean => performance.now() < deadlineMs && stop?.aborted !== true;
+  const { hasMoved, report } = await moveLeader(client, change, mayRepeat);
+  if (hasMoved) {
+    await out.result(report, `${doneText(change, report)}\n${toleranceText(report.tolerance)}`);
+    return EXIT.done;
+  }
+  const successor =
+    change.replicaId === 0 ? 'no other replica took' : `replica ${change.replicaId} did not take`;
+  out.note(
+    `kvctl: ${successor} over leadership, and replica ${report.leader} leads; the hand-over has ended`,
+  );
+  return EXIT.negative;
+}
+
 interface Waiting {
   readonly change: MemberChange;
   readonly asked: MembersReport;
-  readonly leaderBefore: number;
   readonly waitMs: number;
   readonly stop: Stop;
 }
@@ -90,14 +116,14 @@ interface Waiting {
 async function waitUntilDone(
   context: Context,
   client: MembersClient,
-  { change, asked, leaderBefore, waitMs, stop }: Waiting,
+  { change, asked, waitMs, stop }: Waiting,
 ): Promise<MembersReport | null> {
   const deadlineMs = performance.now() + waitMs;
   const shown = new MembersProgress(context.out);
   let report = asked;
   try {
     for (;;) {
-      const progress = progressOf(change, report, leaderBefore);
+      const progress = progressOf(change, report, asked.leader);
       if (progress.isDone) return report;
       shown.show(progress);
       if (stop.signal.aborted || performance.now() > deadlineMs) {

@@ -1,7 +1,7 @@
 /**
  * Reads and changes the members over HTTP (/v1/members). Any replica passes the request to the leader, so
  * when one does not answer, the next one is asked. A change says what the members are to be, so it may be
- * sent again whatever became of it.
+ * sent again whatever became of it. The exception is `move-leader` without a replica, which would move it twice.
  */
 import { ERRORS, KvdError, type TlsDialler } from '@kvd/client';
 import {
@@ -71,7 +71,7 @@ export class MembersClient {
         return report;
       } catch (error) {
         if (weightOf(error) >= weightOf(failure)) failure = error;
-        if (error instanceof KvdError && !ERRORS[error.code].retry) break;
+        if (error instanceof KvdError && !mayRetry(query, error)) break;
       }
       this.at = (this.at + 1) % this.addresses.length;
       tried += 1;
@@ -82,7 +82,9 @@ export class MembersClient {
 
   private async attempt(query: MembersQuery | null, leftMs: number): Promise<MembersReport> {
     const address = this.addresses[this.at] ?? '';
-    const patienceMs = Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_IN_TIME);
+    // A hand-over is answered after an election, or after several if the replicas have to retry it.
+    const isHandOver = query?.change?.type === 'move-leader' && !query.plan;
+    const patienceMs = isHandOver ? leftMs : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_IN_TIME);
     const attemptMs = Math.ceil(Math.max(1, Math.min(leftMs, patienceMs)));
     const [method, body] = query === null ? (['GET'] as const) : (['POST', membersQueryJson(query)] as const);
     const answerMs = Math.min(ANSWER_MS_MAX, attemptMs * ANSWER_SHARE);
@@ -106,6 +108,11 @@ export class MembersClient {
     for (const { address } of report.members)
       if (!this.addresses.includes(address)) this.addresses.push(address);
   }
+}
+
+function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
+  const movesToAny = query?.change?.type === 'move-leader' && query.change.replicaId === 0;
+  return ERRORS[error.code].retry && !(movesToAny && error.outcome === 'unknown');
 }
 
 /** A change is certainly not done only when no connection was made. */

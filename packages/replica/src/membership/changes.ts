@@ -31,7 +31,8 @@ export type Resolution =
   /** The first step is proposed now. The leader takes the others by itself when they are possible. */
   | { readonly type: 'steps'; readonly steps: readonly Step[] }
   /** The new leader; 0: the fittest replica. */
-  | { readonly type: 'hand-over'; readonly to: ReplicaId };
+  /** `to` is as it was requested, where 0 leaves the choice of the successor to the leader. */
+  | { readonly type: 'hand-over'; readonly to: ReplicaId; readonly successor: ReplicaId };
 
 const nothing = (message: string): Resolution => ({ type: 'nothing', message });
 const refused = (message: string): Resolution => ({ type: 'refused', message });
@@ -170,15 +171,19 @@ function changeQuorum(size: number, standing: Standing): Resolution {
 }
 
 function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standing): Resolution {
-  if (to === 0 && standing.successor === null) return refused('no other voter could lead now');
-  if (to === 0) return { type: 'hand-over', to };
+  if (to === 0) {
+    const { successor } = standing;
+    return successor === null
+      ? refused('no other voter could lead now')
+      : { type: 'hand-over', to, successor };
+  }
   if (member?.role !== 'voter') return refused(`replica ${to} is no voter`);
   if (to === standing.self) return nothing(`replica ${to} leads already`);
   const mute = standing.whyMute(member);
   if (mute !== '') return refused(`replica ${to} ${mute}`);
   const behind = standing.whyBehind(member);
   if (behind !== '') return { type: 'later', message: `replica ${to} has not caught up: ${behind}` };
-  return { type: 'hand-over', to };
+  return { type: 'hand-over', to, successor: to };
 }
 
 type Draft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];

@@ -33,6 +33,7 @@ import type { MessageOf, Report } from '../wire/peer-codec.js';
 import type { Pending } from '../requests/pending.js';
 import type { Tracer } from '../ground.js';
 import { readmitted, type Resolution, resolve } from './changes.js';
+import { HandOver } from './hand-over.js';
 import { referralFor, referralIn, WitnessGuard } from './witness-guard.js';
 import { type MembershipHost, Standing } from './standing.js';
 import { surveyOf } from './survey.js';
@@ -49,6 +50,7 @@ const TO_ALL_EVERY = 10;
 export class Membership {
   readonly standing: Standing;
   private readonly guard: WitnessGuard;
+  private readonly transfer: HandOver;
   private ticks = 0;
   private proposed: {
     readonly slot: Slot;
@@ -83,6 +85,7 @@ export class Membership {
     this.tracer = host.tracer;
     this.standing = new Standing(host);
     this.guard = new WitnessGuard(this.node, this.standing);
+    this.transfer = new HandOver(host);
     // A replica that was never named was asked for no promise.
     const { promised } = host.ports.log.recovered;
     this.wasNamed = this.node.history.names(host.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
@@ -107,6 +110,7 @@ export class Membership {
     for (const { incarnation } of node.history.latest?.configuration.members ?? [])
       this.everNamed.add(incarnation);
     if (!this.isDone) this.changingAt = this.ticks;
+    this.transfer.tick();
     this.lead();
     this.ticksSinceReport += 1;
     if (this.ticksSinceReport > this.standing.reportTicks) this.report();
@@ -315,14 +319,12 @@ export class Membership {
     return false;
   }
 
-  private handOver(pending: Pending, { to }: Extract<Resolution, { type: 'hand-over' }>): void {
+  private handOver(pending: Pending, { to, successor }: Extract<Resolution, { type: 'hand-over' }>): void {
+    const refusal = this.transfer.whyRefused(successor);
+    if (refusal !== '') return pending.fail('KVD_MEMBERS_REFUSED', refusal);
     this.tracer.event('info', 'leader-hand-over', { to, ...this.askedBy(pending) });
-    this.reply(
-      pending,
-      null,
-      to === 0 ? 'leadership is handed over' : `leadership is handed to replica ${to}`,
-    );
-    this.node.step({ type: 'transfer', to: to === 0 ? this.standing.successor : to });
+    const report = surveyOf(this, this.host, [], '');
+    this.transfer.begin({ pending, successor, isNamed: to !== 0, report });
   }
 
   /** Takes one step that needs no request. */

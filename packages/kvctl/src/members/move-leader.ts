@@ -1,0 +1,44 @@
+/** Moves leadership, and finds out where it really is afterwards. */
+import { KvdError } from '@kvd/client';
+import type { MemberChange, MembersReport } from '@kvd/protocol';
+import type { MembersClient } from './members-client.js';
+import { progressOf } from './members-goal.js';
+
+/** Each attempt that fails leaves the cluster without a leader for a moment. */
+const ATTEMPTS_MAX = 3;
+
+export interface LeaderMove {
+  readonly hasMoved: boolean;
+  /** From the replica that leads now. */
+  readonly report: MembersReport;
+}
+
+/**
+ * Replicas retry a failed hand-over while the request has time. It is repeated here when that time has run out, and
+ * for replicas of release 0.4.0 and older, which answer before the hand-over and never retry.
+ *
+ * @param mayRepeat false: no further attempt begins
+ * @throws KvdError the leader refuses, or no leader can be asked
+ */
+export async function moveLeader(
+  client: Pick<MembersClient, 'ask' | 'request'>,
+  change: MemberChange & { readonly type: 'move-leader' },
+  mayRepeat: () => boolean,
+): Promise<LeaderMove> {
+  const { leader: leaderBefore } = await client.ask();
+  for (let attempt = 1; ; attempt += 1) {
+    const message = await client.request({ change, plan: false, force: false }).then(
+      (answer) => answer.message,
+      (error: unknown) => {
+        if (error instanceof KvdError && error.outcome === 'unknown') return '';
+        throw error;
+      },
+    );
+    const report = await client.ask().catch((error: Error) => {
+      throw new KvdError('KVD_OUTCOME_UNKNOWN', `it is not known which replica leads now: ${error.message}`);
+    });
+    const { isDone } = progressOf(change, report, leaderBefore);
+    if (isDone) return { hasMoved: true, report: { ...report, message } };
+    if (attempt === ATTEMPTS_MAX || !mayRepeat()) return { hasMoved: false, report };
+  }
+}
