@@ -34,6 +34,10 @@ export class SetupError extends Error {
 
 /** Installs and builds what is missing or out of date. @throws SetupError if that fails */
 export async function setup() {
+  if (process.platform === 'win32')
+    throw new SetupError(
+      'kvd is not built on Windows. Run `npm run pack` in WSL 2 or Docker, and install the file that it makes (docs/INSTALL.md)',
+    );
   if (isInstalled() && isBuilt()) return;
   await withLock(
     path.join(root, '.setup/lock'),

@@ -56,7 +56,7 @@ export class ReplicaProcess {
       env: { ...MEMORY_SETTINGS, ...process.env, NODE_OPTIONS },
       execArgv: [],
       // Ctrl-C in a terminal is for this program alone, which may still have to write.
-      detached: process.platform !== 'win32',
+      detached: true,
       stdio: ['ignore', 'ignore', log.stderr, 'ipc'],
     });
     if (this.#child.stderr !== null) log.read(this.#child.stderr);

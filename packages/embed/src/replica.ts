@@ -1,7 +1,14 @@
 /** The replica as its program sees it. When its process crashes, it is started again. */
 import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
 import type { GivenOptions } from '@kvd/kvd';
-import { checkNoOptions, closeTimeoutOf, KvdError, reasonOf, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import {
+  checkNoOptions,
+  closeTimeoutOf,
+  KvdError,
+  reasonOf,
+  TIMEOUT_MS_MAX,
+  whyNoReplicaOn,
+} from '@kvd/protocol';
 import { LogOutput } from './log-output.js';
 import type { ReplicaOptions } from './options.js';
 import { type Ready, ReplicaProcess } from './replica-process.js';
@@ -18,10 +25,12 @@ export type ProgramClientOptions = Omit<ConnectOptions, 'endpoints' | 'tls'>;
  * Starts a replica for this program. Resolves once it takes requests; a majority need not be there yet. Stop it, or it
  * keeps the program running. It ends with the program, however that ends.
  *
- * @throws KvdError KVD_BAD_REQUEST: an option is unknown or not valid. KVD_STORAGE: the directory is in use, or cannot
- *   be used. KVD_UNAVAILABLE: the port is taken, or the replica was removed from its cluster.
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or not valid, or this is Windows. KVD_STORAGE: the directory is
+ *   in use, or cannot be used. KVD_UNAVAILABLE: the port is taken, or the replica was removed from its cluster.
  */
 export async function startReplica(options: ReplicaOptions): Promise<Replica> {
+  const unsupported = whyNoReplicaOn(process.platform);
+  if (unsupported !== null) throw new KvdError('KVD_BAD_REQUEST', unsupported);
   if (typeof options !== 'object' || options === null)
     throw new KvdError('KVD_BAD_REQUEST', 'startReplica() needs { data }, the directory of the data');
   const { log: target, ...others } = options;

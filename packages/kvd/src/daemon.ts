@@ -17,7 +17,7 @@ import {
   type Welcome,
 } from '@kvd/protocol';
 import { Replica, type ReplicaStatus, type Trace, type TransportHandler } from '@kvd/replica';
-import { checkTablesInChild, isUnreadable, KvState, type OnWait } from '@kvd/store';
+import { checkTablesInChild, DURABILITY, isUnreadable, KvState, type OnWait } from '@kvd/store';
 import { ClientListener, DEFAULT_PEER_LIMITS, LogLimiter, PeerMesh } from '@kvd/transport';
 import { KeptLog, type OwnLog } from './archive/kept-log.js';
 import { keepInFile, LogReaders } from './archive/log-readers.js';
@@ -388,6 +388,7 @@ class RunningDaemon implements Daemon {
     if (exposure !== '') this.#log('warn', 'exposed', { ...this.listening, reason: exposure });
     const reason = whyOpenToAll(dataDirectory);
     if (reason !== '') this.#log('warn', 'directory-open', { reason });
+    if (DURABILITY.warning !== null) this.#log('warn', 'sync-not-durable', { reason: DURABILITY.warning });
     if (where !== null) void this.#warnIfOnlyLocal(where);
   }
 

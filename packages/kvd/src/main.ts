@@ -7,6 +7,7 @@ import { type Daemon, startDaemon } from './daemon.js';
 import { EXIT, type ExitCode, StartError } from './exit-codes.js';
 import { createLog, type DaemonLog } from './log/log.js';
 import { type KvdOptions, parseCommandLine } from './options/options.js';
+import { requireReplicaPlatform } from './platform.js';
 import { buildVersion, exitOnFault, growHeapFreely, startOnceFree, STOP_DEADLINE_MS } from './program.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
@@ -54,6 +55,7 @@ function endWithStdin(running: () => Daemon | null): void {
 }
 
 async function run(options: KvdOptions, version: string): Promise<ExitCode> {
+  requireReplicaPlatform();
   const log = await createLog(options.logLevel, { replica: options.id });
   let daemon: Daemon | null = null;
   const ports = { log, version, localCluster: process.env.KVD_LOCAL_CLUSTER ?? '' };

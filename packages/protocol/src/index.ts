@@ -8,6 +8,7 @@ export * from './journal-gap.js';
 export * from './journals.js';
 export * from './limits.js';
 export type * from './members.js';
+export { whyNoReplicaOn } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './programs.js';
 export * from './queues.js';

@@ -15,6 +15,8 @@ const LOOKUP_MS_MAX = 30_000;
 /** After this time the last known addresses are used. */
 const PATIENCE_MS = 500;
 const NAMES_MAX = 1_000;
+/** Deno 2.3 refuses a request with the `lookup` option. So Deno looks up names by itself. */
+const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
 
 type Answer = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void;
 
@@ -73,14 +75,18 @@ export class DialDeadline {
     this.answerMs = answerMs;
     this.onLate = onLate;
     const host = address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
-    this.isLookingUp = isIP(host) === 0;
+    this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
     this.timer = this.isLookingUp
       ? setTimeout(() => onLate(`has a name that was not looked up in ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
       : this.wait();
   }
 
   /** To be passed in the options of the connection. */
-  readonly lookup: LookupFunction = (name, options, callback) => {
+  get lookup(): LookupFunction | undefined {
+    return HAS_LOOKUP_OPTION ? this.lookUpName : undefined;
+  }
+
+  private readonly lookUpName: LookupFunction = (name, options, callback) => {
     names.lookup(name, options, (error, addresses) => {
       if (this.isLookingUp) {
         this.isLookingUp = false;

@@ -44,7 +44,7 @@ export function serverOptions(maxPayload: number): ServerOptions {
 export function clientOptions(
   maxPayload: number,
   { lookup }: DialDeadline,
-): ClientOptions & { closeTimeout: number; lookup: LookupFunction } {
+): ClientOptions & { closeTimeout: number; lookup: LookupFunction | undefined } {
   return {
     ...BOTH_ENDS,
     maxPayload,

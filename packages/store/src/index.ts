@@ -1,6 +1,7 @@
 /** @kvd/store: the data directory of a replica, with its log and its key-value state. */
 export * from './rescue/index.js';
 export { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from './database/memory-store.js';
+export { DURABILITY } from './durability.js';
 export * from './running/index.js';
 export {
   ArchiveError,

@@ -10,6 +10,12 @@ export function writeSynced(path: string, bytes: Buffer): void {
   });
 }
 
+/**
+ * Windows cannot sync a directory, so no replica runs there. Archives and scratch databases do without: their files
+ * are synced before they get their names, and a part that an archive lacks is fetched again or reported as a gap.
+ */
+export const CAN_SYNC_DIRECTORIES = process.platform !== 'win32';
+
 export function syncDirectory(path: string): void {
-  withFile(path, 'r', fsyncSync);
+  if (CAN_SYNC_DIRECTORIES) withFile(path, 'r', fsyncSync);
 }

@@ -1,6 +1,6 @@
 /** Starts the replicas of a test cluster, waits until they answer, and makes them fail on demand. */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
-import { checkNoOptions, checkOptionNames } from '@kvd/protocol';
+import { checkNoOptions, checkOptionNames, whyNoReplicaOn } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { get } from 'node:http';
 import { createServer } from 'node:net';
@@ -36,6 +36,8 @@ const FAST = ['--election-timeout-ms', '40'];
 /** Starts a cluster. It is gone without a trace after stop(), and when the process ends. */
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
   checkOptionNames('startCluster', options, ['replicas', 'flags', 'timeoutMs']);
+  const unsupported = whyNoReplicaOn(process.platform);
+  if (unsupported !== null) throw new Error(unsupported);
   const { replicas = 1, flags = [], timeoutMs = TIMEOUT_MS } = options;
   if (!Number.isInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX)
     throw new RangeError(`replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
@@ -303,8 +305,8 @@ class Replica {
     });
     // A test runner must not wait for it.
     child.unref();
-    for (const stream of [child.stdin, child.stdout, child.stderr])
-      Reflect.apply(Reflect.get(stream, 'unref'), stream, []);
+    // The pipes are sockets in Node.js. In Bun, not all of them have unref().
+    for (const stream of [child.stdin, child.stdout, child.stderr]) (stream as { unref?(): void }).unref?.();
   }
 
   signal(name: 'SIGSTOP' | 'SIGCONT'): void {

@@ -4,11 +4,13 @@ import { isDeepStrictEqual } from 'node:util';
 import { defined } from '../context.js';
 import { type CliError, refused } from '../errors.js';
 import { clusterCommand } from '../paths.js';
+import { requireReplicaPlatform } from '../platform.js';
 import { decideLayout, type LayoutWish, readLayout, writeLayout } from './layout.js';
 import { LocalCluster } from './local-cluster.js';
 
 /** Returns the cluster with the wished layout, which it saves. @throws CliError when it runs with another layout */
 export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
+  requireReplicaPlatform();
   const full = path.resolve(dir);
   const found = readLayout(full);
   const before = found && new LocalCluster(full, found);
@@ -36,6 +38,7 @@ export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
 
 /** Opens the cluster in `dir`. @throws CliError when there is none */
 export function openExisting(dir: string): LocalCluster {
+  requireReplicaPlatform();
   const full = path.resolve(dir);
   const layout = readLayout(full);
   if (layout === null)

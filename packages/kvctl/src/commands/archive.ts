@@ -10,6 +10,7 @@ import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { momentText, timeOf } from '../io/entries.js';
 import { stopwatch, withProgress } from '../io/progress.js';
+import { requireReplicaPlatform } from '../platform.js';
 import { Stop } from '../stop.js';
 
 const directory = text('the folder of the archive');
@@ -99,6 +100,7 @@ export const ARCHIVE: Rows = {
     },
     run: (context, { at: atMs, revision, ...args }) =>
       withStore(async (store) => {
+        requireReplicaPlatform();
         const took = stopwatch();
         const found = await withProgress('reading', 'keys', (onProgress) =>
           store.bringBack(args.directory, { atMs, revision }, { scratch: args.scratch, onProgress }),

@@ -22,6 +22,7 @@ import { CliError, describeError, EXIT, type ExitCode, usage } from '../errors.j
 import { MembersClient } from '../members/members-client.js';
 import { progressOf } from '../members/members-goal.js';
 import { exitCodeOfSignal } from '../stop.js';
+import { requireReplicaPlatform } from '../platform.js';
 
 export interface DrillArgs {
   readonly name: string;
@@ -48,6 +49,7 @@ export async function drillList(context: Context): Promise<ExitCode> {
 
 /** Exits with 1 when a drill failed. */
 export async function drillRun(context: Context, args: DrillArgs): Promise<ExitCode> {
+  requireReplicaPlatform();
   const drills = choose(args);
   await checkReport(args.report);
   const dir = mkdtempSync(path.join(tmpdir(), 'kvd-drill-'));

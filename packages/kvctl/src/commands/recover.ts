@@ -11,6 +11,7 @@ import { type Args, command, type Rows } from '../cli/table.js';
 import type { Context } from '../context.js';
 import { EXIT, refused } from '../errors.js';
 import { parseBytes, printable } from '../io/bytes.js';
+import { requireReplicaPlatform } from '../platform.js';
 
 const survivors = {
   directories: many('data directories of survivors, which must not run; they are only read'),
@@ -96,6 +97,7 @@ function withRecovery<T>(
   work: (recovery: Recovery, store: Store) => Promise<T>,
 ): Promise<T> {
   const requests = skip.map(parseSkip);
+  requireReplicaPlatform();
   return withStore(async (store) => {
     const place = makeScratch(scratch ?? tmpdir());
     const remove = (): void => rmSync(place, { recursive: true, force: true });

@@ -14,6 +14,7 @@ import { timeOf } from '../io/entries.js';
 import { NewFile } from '../io/files.js';
 import { openInput } from '../io/input.js';
 import { stopwatch, withProgress } from '../io/progress.js';
+import { requireReplicaPlatform } from '../platform.js';
 import { type Stop, stoppable } from '../stop.js';
 
 const backup = text('the backup; - reads it from stdin');
@@ -78,6 +79,7 @@ export const SNAPSHOT: Rows = {
     has: { file: backup, ...NEW_CLUSTER },
     run: (context, { file, data, peers: members, revisionStep }) =>
       withStore(async (store) => {
+        requireReplicaPlatform();
         const took = stopwatch();
         const { backup: read, cluster } = await withProgress('restoring', 'keys', async (onProgress) =>
           store.restoreBackup(data, await openInput(file), {

@@ -26,6 +26,7 @@ function checkDirectory(found: string): void {
 /** A file that is written under a temporary name beside its own, synced, and renamed. */
 export class NewFile {
   private length = 0;
+  private isOpen = true;
 
   private constructor(
     private readonly file: string,
@@ -64,9 +65,12 @@ export class NewFile {
   /** Makes the file appear. */
   async commit(): Promise<void> {
     await this.handle.sync();
+    this.isOpen = false;
     await this.handle.close();
     refuseExisting(this.file, this.overwrite);
     await rename(this.partial, this.file);
+    // Windows cannot sync a directory (EPERM). The file is whole or absent after a power cut all the same.
+    if (process.platform === 'win32') return;
     const directory = await open(path.dirname(this.file), 'r');
     await directory.sync();
     await directory.close();
@@ -74,7 +78,8 @@ export class NewFile {
 
   /** Removes what was written, unless it was committed. */
   async close(): Promise<void> {
-    await this.handle.close().catch(() => undefined);
+    // Deno throws at a second close.
+    if (this.isOpen) await this.handle.close().catch(() => undefined);
     await rm(this.partial, { force: true });
   }
 }

@@ -1,8 +1,8 @@
 /**
  * Finds and ends all processes of a program that kvctl runs: the program, what it started, and so on. Reads /proc or runs
- * ps, which needs no native add-on.
+ * ps, which needs no native add-on. Windows has neither, nor signals: there taskkill ends the program's process tree.
  */
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -45,7 +45,7 @@ export class Offspring {
 
   /** Returns the processes that run. `sparesDaemons` leaves out those that made a session of their own. */
   alive(sparesDaemons: boolean): number[] {
-    const all = processes(this.mark);
+    const all = process.platform === 'win32' ? stillRunning(this.known) : processes(this.mark);
     const found = descendants(all, this.known).filter(({ pid }) => pid !== process.pid);
     this.known = new Set(found.map(({ pid }) => pid));
     const session = all.find(({ pid }) => pid === process.pid)?.session;
@@ -85,10 +85,30 @@ export class Offspring {
 }
 
 function send(pid: number, signal: NodeJS.Signals): void {
+  if (process.platform === 'win32' && (signal === 'SIGCONT' || killTree(pid))) return;
   try {
     process.kill(pid, signal);
   } catch {
     // The process has ended, or belongs to another user. end() goes on waiting for it.
+  }
+}
+
+/** Ends a process of Windows and its descendants at once. Returns false if that failed. */
+function killTree(pid: number): boolean {
+  // With its full path, because Windows would look in the current directory first.
+  const taskkill = `${process.env['SystemRoot'] ?? 'C:\\Windows'}\\System32\\taskkill.exe`;
+  return spawnSync(taskkill, ['/pid', String(pid), '/t', '/f'], { stdio: 'ignore' }).status === 0;
+}
+
+function stillRunning(pids: ReadonlySet<number>): Process[] {
+  return [...pids].filter(isRunning).map((pid) => ({ pid, parent: 0, session: 0, isMarked: false }));
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EPERM';
   }
 }
 

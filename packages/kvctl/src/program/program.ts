@@ -62,14 +62,16 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
   // A program that changed its user cannot be signalled.
   child.on('error', () => undefined);
   offspring.began(pid);
-  const dismissGuard = permit && guardOrphans(offspring.mark, pid, permit);
+  // On Windows, Node.js has its child processes ended when it ends itself.
+  const isGuarded = permit !== undefined && process.platform !== 'win32';
+  const dismissGuard = isGuarded ? guardOrphans(offspring.mark, pid, permit) : null;
   let isTold = false;
   const onSignal = (name: StopSignal): void => {
     // The terminal has sent it to the program, too.
     if (/^SIG(INT|QUIT)$/.test(name) && isInForeground()) return;
     isTold = true;
     if (name === 'SIGTERM') void offspring.end(END_MS);
-    else if (name === 'SIGHUP') child.kill(name);
+    else if (name === 'SIGHUP' && process.platform !== 'win32') child.kill(name);
     else offspring.signal(name);
   };
   const onLost = (): void => void offspring.end(KILL_MS);

@@ -8,6 +8,7 @@ import type { Daemon } from '../daemon.js';
 import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
 import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
+import { requireReplicaPlatform } from '../platform.js';
 import { buildVersion, exitOnFault, growHeapFreely, startOnceFree, STOP_DEADLINE_MS } from '../program.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 import { asGiven, readGivenOptions } from './given-options.js';
@@ -43,6 +44,7 @@ function stop(): void {
 }
 
 async function run(given: GivenOptions): Promise<never> {
+  requireReplicaPlatform();
   const onWait: OnWait = (reason) => {
     if (reason !== null) void tell({ type: 'waits', reason });
   };

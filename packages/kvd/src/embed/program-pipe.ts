@@ -1,8 +1,7 @@
 /**
  * Lets the program of a replica connect to it, and nobody else: by a Unix socket in a folder that only this user can
- * enter, or by a named pipe, which Windows lets only this user write to. There may be any number of connections.
+ * enter. There may be any number of connections.
  */
-import { randomBytes } from 'node:crypto';
 import { mkdirSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
@@ -21,18 +20,17 @@ const TOUCH_MS = 6 * 3_600_000;
 export class ProgramPipe {
   readonly #server: Server;
   readonly path: string;
-  /** Null for a named pipe, which is no file. */
-  readonly #folder: string | null;
+  readonly #folder: string;
   readonly #toucher: NodeJS.Timeout;
   #isClosed = false;
 
-  private constructor(server: Server, pipe: string, folder: string | null) {
+  private constructor(server: Server, pipe: string, folder: string) {
     this.#server = server;
     this.path = pipe;
     this.#folder = folder;
     this.#toucher = setInterval(() => {
       const now = new Date();
-      for (const each of folder === null ? [] : [folder, pipe]) utimes(each, now, now, () => undefined);
+      for (const each of [folder, pipe]) utimes(each, now, now, () => undefined);
     }, TOUCH_MS);
     this.#toucher.unref();
   }
@@ -48,11 +46,6 @@ export class ProgramPipe {
   ): Promise<ProgramPipe> {
     const server = createServer((_request, response) => response.writeHead(404).end());
     server.on('upgrade', onClient);
-    if (process.platform === 'win32') {
-      const pipe = `\\\\.\\pipe\\kvd-${randomBytes(16).toString('hex')}`;
-      await listen(server, { path: pipe });
-      return new ProgramPipe(server, pipe, null);
-    }
     const reasons: string[] = [];
     for (const parent of [tmpdir(), '/tmp', ...folders]) {
       const folder = path.resolve(parent, `.kvd-${incarnation.slice(0, 16)}`);
@@ -77,6 +70,6 @@ export class ProgramPipe {
     this.#isClosed = true;
     clearInterval(this.#toucher);
     this.#server.close();
-    if (this.#folder !== null) rmSync(this.#folder, { recursive: true, force: true });
+    rmSync(this.#folder, { recursive: true, force: true });
   }
 }

@@ -2,7 +2,8 @@
  * Measures the delay of the event loop with the ticks of the daemon. perf_hooks.monitorEventLoopDelay has a
  * timer of its own, which would wake up an idle process.
  */
-import { createHistogram, performance, type RecordableHistogram } from 'node:perf_hooks';
+// Not a named import: a runtime without createHistogram must get as far as the refusal in platform.ts.
+import * as perfHooks from 'node:perf_hooks';
 
 const NANOSECONDS_A_MS = 1e6;
 const NANOSECONDS = 1e9;
@@ -19,8 +20,8 @@ export class LoopLag {
   readonly #onLag: (seconds: number) => void;
   #lookedAtMs: number;
   /** The delays of the present window and of the one before. */
-  #current: RecordableHistogram = createHistogram();
-  #before: RecordableHistogram = createHistogram();
+  #current: perfHooks.RecordableHistogram = perfHooks.createHistogram();
+  #before: perfHooks.RecordableHistogram = perfHooks.createHistogram();
   #windowAtMs: number;
 
   /** `onLag` gets every delay. */
@@ -45,7 +46,7 @@ export class LoopLag {
 
   /** Returns the delays of the last minute or two. Reading changes nothing. */
   recent(): LagSeconds {
-    const both = createHistogram();
+    const both = perfHooks.createHistogram();
     for (const part of [this.#before, this.#current]) if (part.count > 0) both.add(part);
     if (both.count === 0) return { p50: 0, p99: 0, max: 0 };
     const [p50, p99] = [both.percentile(50) / NANOSECONDS, both.percentile(99) / NANOSECONDS];

@@ -32,10 +32,10 @@ export function exposureOf(
   return '';
 }
 
-/** Returns a warning if all users of the machine can get into the directory, or an empty text. Windows has no such mode. */
+/** Returns a warning if all users of the machine can get into the directory, or an empty text. */
 export function whyOpenToAll(directory: string): string {
   const mode = statSync(directory).mode & 0o777;
-  if (process.platform === 'win32' || (mode & 0o007) === 0) return '';
+  if ((mode & 0o007) === 0) return '';
   return `${directory} has mode ${mode.toString(8)}, so all users of this machine can read the data: run chmod 700 on it`;
 }
 

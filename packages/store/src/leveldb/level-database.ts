@@ -1,5 +1,6 @@
 /** Types for `level`. Its own leave out what browsers lack. */
 import { Level } from 'level';
+import type { Durability } from '../durability.js';
 
 export type Database = Level<Buffer, Buffer>;
 export type Snapshot = ReturnType<Database['snapshot']>;
@@ -14,6 +15,8 @@ export interface LevelStoreOptions {
   readonly tableBytes?: number;
   /** Skips what cannot be read in a damaged database. Default: that is an error. */
   readonly passesOver?: boolean;
+  /** Default: that of this process. */
+  readonly durability?: Durability;
 }
 
 export interface Tables {

@@ -12,6 +12,7 @@ import {
   writePages,
 } from '../database/ordered-store.js';
 import { SerialQueue } from '../database/serial-queue.js';
+import { DriveFlusher, DURABILITY } from '../durability.js';
 import { asStoreError } from '../errors.js';
 import { writeAll } from '../as-promise.js';
 import { removeCopies } from './level-copy.js';
@@ -28,6 +29,7 @@ const POLL_MS_MAX = 16;
 export class LevelStore implements CompactableStore {
   private readonly db: Database;
   private readonly readers: LevelReaders;
+  private readonly drive: DriveFlusher;
   private readonly writes = new SerialQueue();
   /** The first failure of a write since the database was opened. */
   private failure: Error | null = null;
@@ -37,6 +39,7 @@ export class LevelStore implements CompactableStore {
     private readonly options: LevelStoreOptions,
   ) {
     this.db = databaseAt(location, options);
+    this.drive = new DriveFlusher(location, options.durability ?? DURABILITY);
     this.readers = new LevelReaders(location, options.writeBufferBytes, async (place) => {
       const copy = databaseAt(place, { ...options, createIfMissing: false });
       await copy.open();
@@ -53,12 +56,13 @@ export class LevelStore implements CompactableStore {
       // the database is damaged, and only its remains are wanted.
       const parted = inOrder || options.passesOver === true ? [] : await partedVersions(location);
       store = new LevelStore(location, options);
-      await store.db.open();
+      // A process that was killed may have left a batch that is readable, but was never flushed.
+      await store.drive.after(store.db.open());
       removeCopies(location);
       if (parted !== null) await store.putInOrder(parted);
       return store;
     } catch (error) {
-      await store?.db.close().catch(() => {});
+      await store?.closeAll().catch(() => {});
       throw asStoreError(error);
     }
   }
@@ -175,7 +179,7 @@ export class LevelStore implements CompactableStore {
 
   private async reopen(): Promise<void> {
     const inOrder = isInOrder(this.location);
-    await this.db.open({ createIfMissing: false });
+    await this.drive.after(this.db.open({ createIfMissing: false }));
     this.readers.replaced();
     if (inOrder) noteInOrder(this.location);
   }
@@ -193,6 +197,7 @@ export class LevelStore implements CompactableStore {
     try {
       await this.db.close();
     } finally {
+      this.drive.close();
       await this.readers.close();
     }
   }
@@ -216,7 +221,9 @@ export class LevelStore implements CompactableStore {
     // The type of Level's batch lacks the options of LevelDB.
     const options: { sync: boolean } = { sync: true };
     const written =
-      failure === null ? batch.write(options) : batch.close().then(() => Promise.reject(failure));
+      failure === null
+        ? this.drive.after(batch.write(options))
+        : batch.close().then(() => Promise.reject(failure));
     this.readers.writeBegins();
     settle(written, (error) => {
       this.readers.writeEnded(bytes);

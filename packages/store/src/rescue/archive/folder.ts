@@ -26,6 +26,7 @@ import type { ClusterId, Slot } from '@kvd/paxos';
 import { asPromise } from '../../as-promise.js';
 import { ArchiveError, asStoreError } from '../../errors.js';
 import { LevelStore } from '../../leveldb/index.js';
+import { CAN_SYNC_DIRECTORIES } from '../../synced-files.js';
 
 const FORMAT = 1;
 const IDENTITY = 'archive.json';
@@ -212,6 +213,7 @@ export class NewFile {
 }
 
 async function syncFolder(path: string): Promise<void> {
+  if (!CAN_SYNC_DIRECTORIES) return;
   const folder = await open(path, 'r');
   try {
     await folder.sync();

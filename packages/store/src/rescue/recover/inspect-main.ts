@@ -102,4 +102,5 @@ if (task === 'copy') await copyFrom(argument);
 else if (task === 'sift') await sift(argument, end === 'last');
 else await salvage(Number(argument));
 clearInterval(alive);
-process.stdin.off('close', onOrphaned).destroy();
+// An explicit exit, once the reports are written: in Deno, a pending read of stdin keeps the process alive.
+process.stdout.write('', () => process.exit(0));

@@ -8,11 +8,12 @@
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import { closeSync, constants, fdatasync, openSync, write } from 'node:fs';
+import { closeSync, constants, openSync, write } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { asBuffer, readU53, U53_BYTES } from '../../bytes/bytes.js';
 import { decodeRecord, sealNumbered, unseal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
+import { type Durability, DURABILITY } from '../../durability.js';
 import { StoreError } from '../../errors.js';
 import { readBytes } from '../../readable.js';
 import { syncDirectory, writeSynced } from '../../synced-files.js';
@@ -49,7 +50,10 @@ export class DiskAheadFile implements AheadFile {
   private fd: number | null = null;
 
   /** `folder` is that of the log's database. So whatever copies, moves or removes a log takes the file with it. */
-  constructor(folder: string) {
+  constructor(
+    folder: string,
+    private readonly durability: Durability = DURABILITY,
+  ) {
     this.path = join(folder, 'AHEAD');
   }
 
@@ -70,15 +74,15 @@ export class DiskAheadFile implements AheadFile {
 
   /** In a thread of the pool, so that a replica whose disk hangs can still say so, and hand over. */
   write(sectors: Buffer, position: number, done: Done<void>): void {
-    this.fd ??= openSync(this.path, constants.O_WRONLY | constants.O_DSYNC);
+    const { isDsyncEnough, flush } = this.durability;
+    this.fd ??= openSync(this.path, isDsyncEnough ? constants.O_WRONLY | constants.O_DSYNC : 'r+');
     const { fd } = this;
     write(fd, sectors, 0, sectors.length, position, (error, written) => {
       // A file system that copies on write needs new room all the same.
       if (error !== null || written < sectors.length)
         done(error ?? new StoreError('no-space', 'AHEAD took only a part of a write'), undefined);
-      else if (process.platform === 'linux') done(null, undefined);
-      // Elsewhere, O_DSYNC may leave the write in the cache of the drive.
-      else fdatasync(fd, (failure) => done(failure, undefined));
+      else if (isDsyncEnough) done(null, undefined);
+      else flush(fd, (failure) => done(failure, undefined));
     });
   }
 

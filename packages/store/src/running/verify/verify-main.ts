@@ -157,4 +157,5 @@ async function main(): Promise<void> {
 }
 
 if (parts.length > 0) await main();
-process.stdin.off('close', onOrphaned).destroy();
+// An explicit exit, once the reports are written: in Deno, a pending read of stdin keeps the process alive.
+process.stdout.write('', () => process.exit(0));

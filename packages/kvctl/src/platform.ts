@@ -1,0 +1,9 @@
+/** Refuses the commands that this operating system cannot run. */
+import { whyNoReplicaOn } from '@kvd/protocol';
+import { refused } from './errors.js';
+
+/** Called first by whatever starts replicas or writes their data directories. @throws CliError refused */
+export function requireReplicaPlatform(): void {
+  const reason = whyNoReplicaOn(process.platform);
+  if (reason !== null) throw refused(reason);
+}

@@ -1,0 +1,15 @@
+/** Refuses to start a replica on an operating system or a runtime that cannot run one. */
+import { whyNoReplicaOn } from '@kvd/protocol';
+import * as perfHooks from 'node:perf_hooks';
+import { badUsage } from './exit-codes.js';
+
+/** Called before anything is written. @throws StartError */
+export function requireReplicaPlatform(): void {
+  const reason = whyNoReplicaOn(process.platform);
+  if (reason !== null) throw badUsage(reason);
+  // The first of several things that a replica needs and Deno 2.3 lacks.
+  if (typeof perfHooks.createHistogram !== 'function')
+    throw badUsage(
+      'this JavaScript runtime lacks parts of Node.js that a replica needs: upgrade it, or use Node.js (docs/INSTALL.md)',
+    );
+}
