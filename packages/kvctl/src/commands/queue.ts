@@ -223,12 +223,27 @@ export async function queueSchedule(
 export const queueSchedules = onQueue((queue, _, context) => printSchedules(queue, context));
 
 async function printSchedules(queue: Queue, { out }: Context, only?: string): Promise<void> {
-  for (const { id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data, json } of await queue.schedules()) {
+  for (const {
+    id,
+    cron,
+    timeZone = 'UTC',
+    everyMs = 0,
+    nextMs,
+    skipped,
+    data,
+    json,
+  } of await queue.schedules()) {
     if (only !== undefined && id !== only) continue;
     const when = cron === undefined ? `${everyMs / 1_000}s` : `${cron} (${timeZone})`;
     await out.result(
       new JsonText(json()),
-      [id, when, nextMs ? timeOf(nextMs) : '-', JSON.stringify(data)].join('\t'),
+      [
+        id,
+        when,
+        nextMs ? timeOf(nextMs) : '-',
+        JSON.stringify(data),
+        ...(skipped ? [`skipped: ${skipped}`] : []),
+      ].join('\t'),
     );
   }
 }

@@ -10,7 +10,7 @@ import type { OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import { HistoryBuffer } from '../history/history-buffer.js';
 import { HistoryMeter } from '../history/history-meter.js';
-import { EVENT_BYTES, type StoredEvent } from '../history/history-records.js';
+import { EVENT_BYTES, STORED_KEY_BYTES_MAX, type StoredEvent } from '../history/history-records.js';
 import { EventList } from '../history/revision-log.js';
 import {
   type Change,
@@ -117,6 +117,8 @@ export class KeySpace {
 
   /** The record as it is on disk. Stubs are not put into the cache. */
   private loadStored(key: string): KvRecord | null {
+    // A queue can derive a key of any length from a hand-written value. No such key exists, and the cache cannot hold it.
+    if (key.length > STORED_KEY_BYTES_MAX) return null;
     const diskKey = kvKey(this.prefix, key);
     const bytes = this.store.get(diskKey);
     const record = bytes === undefined ? null : checkRecord(userKey(diskKey), bytes);
@@ -179,7 +181,7 @@ export class KeySpace {
     return this.singleChangesOf(victims);
   }
 
-  singleChangesOf(victims: Victims): readonly Change[] {
+  private singleChangesOf(victims: Victims): readonly Change[] {
     return victims.keys.map((key, i) => {
       const record = victims.recordAt(i);
       return { key, before: record === null ? this.before(key) : record, after: null };

@@ -24,7 +24,7 @@ import { freeOrder } from '../queues/free-order.js';
 import type { ReplacedJobs } from '../queues/dealer.js';
 import { changesOfMove, jobFields } from '../queues/job-changes.js';
 import type { QueueIndex } from '../queues/queue-index.js';
-import { asText, containsQueueKeys, prefixOf } from '../queues/queue-keys.js';
+import { asText, prefixOf } from '../queues/queue-keys.js';
 import type { QueueTable } from '../queues/queue-table.js';
 import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from '../state/kv-record.js';
 import { errorResult, type Failure, type RangeRead } from './batches.js';
@@ -82,7 +82,8 @@ export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): Txn
     succeeded &&= holdsInRange(space, compare, live);
   }
   const operations = succeeded ? command.success : command.failure;
-  const branch = new Branch(space, call, operations);
+  const deletions = operations.filter(({ type }) => type === 'delete-range').length;
+  const branch = new Branch(space, call, deletions);
   for (const operation of operations) {
     const failure = branch.run(operation) ?? branch.refuseLarge();
     if (failure !== null) return failure;
@@ -112,7 +113,8 @@ class Branch {
   constructor(
     private readonly space: KeySpace,
     private readonly call: TxnCall,
-    private readonly operations: readonly TxnOperation[],
+    /** Number of its range deletions. */
+    private readonly deletions: number,
   ) {}
 
   /** To be called after each operation. */
@@ -153,7 +155,7 @@ class Branch {
       case 'delete-range': {
         const live = this.call.liveIn(operation);
         if (isFailure(live)) return live;
-        for (const change of this.changesOfRange(live)) {
+        for (const change of this.space.changesOf(live, this.deletions)) {
           if (change instanceof Victims) this.deleted.push(change);
           this.changes.set(change instanceof Victims ? (change.keys[0] as string) : change.key, change);
         }
@@ -161,14 +163,6 @@ class Branch {
         return null;
       }
     }
-  }
-
-  /** Keys that are deleted together cannot be changed again, as the operations on jobs may need to. */
-  private changesOfRange(live: Victims): readonly (Change | Victims)[] {
-    const { space, operations, call } = this;
-    const changesJobs = operations.some(({ type }) => type === 'enqueue' || type === 'move-job');
-    if (call.queues.isStrict && changesJobs && containsQueueKeys(live)) return space.singleChangesOf(live);
-    return space.changesOf(live, operations.filter(({ type }) => type === 'delete-range').length);
   }
 
   private recordOf(key: string): KvRecord | null {

@@ -209,7 +209,7 @@ export function decodeRevisions(logical: Buffer, body: Buffer): RevisionPart[] {
 }
 
 /** Below STRICT_QUEUES_LEVEL, a queue can derive a key from a hand-written one and exceed the limit by a few bytes. */
-const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;
+export const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;
 
 function readPart(reader: MsgpackReader): RevisionPart {
   const width = reader.readArrayHeader(PART_FIELDS + 1, 'part of a revision');

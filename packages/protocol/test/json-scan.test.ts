@@ -1,0 +1,94 @@
+/** The JSON scanner agrees with the engine's own JSON, and has no limit of depth. */
+import fc from 'fast-check';
+import { test } from 'tap';
+import { canonicalJson, jsonDepth, jsonMembers, JsonText, op, parseRecordJson } from '../src/index.js';
+
+const seed = Number(process.env['SEED'] ?? Date.now() % 2 ** 31);
+const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels);
+
+const PIECES = [
+  '{',
+  '}',
+  '[',
+  ']',
+  ',',
+  ':',
+  ' ',
+  '\n',
+  '\u00a0',
+  '"',
+  '\\',
+  '-',
+  '.',
+  'e',
+  '0',
+  '1',
+  '1e999',
+  '-0',
+  '"a":',
+  '"7":',
+  '"__proto__":',
+  '"\\ud800"',
+  '"\\u00e9"',
+  '"\\x"',
+  '"\t"',
+  'true',
+  'null',
+  'nul',
+];
+const piece = fc.constantFrom(...PIECES);
+/** Valid JSON, with up to two pieces put in or written over. */
+const almostJson = fc
+  .tuple(fc.json({ maxDepth: 5 }), fc.array(fc.tuple(fc.nat(), fc.nat(1), piece), { maxLength: 2 }))
+  .map(([json, edits]) =>
+    edits.reduce((text, [place, cut, inserted]) => {
+      const at = place % (text.length + 1);
+      return text.slice(0, at) + inserted + text.slice(at + cut);
+    }, json),
+  );
+const texts = fc.oneof(
+  almostJson,
+  fc.array(piece).map((pieces) => pieces.join('')),
+  almostJson.map((json) => `{"b":1,"2":${json},"__proto__":2,"1":[],"b":${json}}`),
+);
+
+function byEngine(text: string): string | null {
+  try {
+    return JSON.stringify(JSON.parse(text));
+  } catch {
+    return null;
+  }
+}
+
+test(`the scanner accepts and serializes what the engine does (SEED=${seed})`, async (t) => {
+  const agrees = fc.property(texts, (text) => {
+    const expected = byEngine(text);
+    if (canonicalJson(text) !== expected || (jsonDepth(text) === null) !== (expected === null)) return false;
+    if ((parseRecordJson(text + ' '.repeat(200)) === undefined) !== (expected === null)) return false;
+    const parsed = expected?.startsWith('{') ? Object.entries(JSON.parse(text) as object) : [];
+    const members = jsonMembers(text);
+    return (
+      members.size === parsed.length &&
+      parsed.every(([name, value]) => byEngine(members.get(name) ?? '') === JSON.stringify(value))
+    );
+  });
+  t.doesNotThrow(() => fc.assert(agrees, { seed, numRuns: 2_000 }));
+});
+
+test('a record with 200,000 levels is read', async (t) => {
+  const deep = '{"a":'.repeat(100_000) + nested(100_000) + '}'.repeat(100_000);
+  const record = `{"deep":${deep},"marks":[1,[2]],"everyMs":5}`;
+  t.equal(jsonDepth(record), 200_001);
+  t.ok(canonicalJson(record) === record);
+  t.ok(jsonMembers(record).get('deep') === deep);
+  t.strictSame(parseRecordJson(record), { deep: { a: {} }, marks: [1, []], everyMs: 5 });
+});
+
+test('the data of a job has at most 1,000 levels, in whatever form it is given', async (t) => {
+  const refused = { code: 'KVD_BAD_REQUEST', message: 'data has more than 1000 levels of nesting' };
+  for (const form of [(text: string): unknown => new JsonText(text), JSON.parse]) {
+    t.equal(op.enqueue('q', form(nested(1_000))).data.length, 2_000);
+    t.throws(() => op.enqueue('q', form(nested(1_001))), refused);
+    t.throws(() => op.enqueue('q', { tree: form(nested(1_000)) }), refused);
+  }
+});
