@@ -16,7 +16,7 @@ const root = fileURLToPath(new URL('..', import.meta.url));
 /** The packages that each package may import. All of them are below it in this list. */
 const arrows: Record<string, readonly string[]> = {
   playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
-  test: ['client'],
+  test: ['client', 'protocol'],
   embed: ['client', 'kvd', 'protocol'],
   kvctl: ['protocol', 'client', 'checker', 'health', 'store', 'trials'],
   trials: ['protocol', 'client', 'checker'],
