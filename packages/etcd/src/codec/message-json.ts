@@ -3,7 +3,7 @@
  * in base64, and no defaults. (Protocol Buffers, "ProtoJSON Format")
  */
 import type { AnyMessage, Int64, NamedField } from './message.js';
-import { ProtoError } from './proto-reader.js';
+import { checkDepth, ProtoError } from './proto-reader.js';
 
 type Values = Readonly<Record<string, unknown>>;
 
@@ -52,15 +52,17 @@ function valueToJson({ kind, names, of }: NamedField, value: unknown): unknown {
 }
 
 /** Unknown names are ignored, as etcd does. @throws ProtoError */
-export function fromJson(type: AnyMessage, json: unknown): Values {
+export function fromJson(type: AnyMessage, json: unknown, depth = 0): Values {
+  checkDepth(depth);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
     throw new ProtoError('an object is expected');
   const values = type.defaults() as Record<string, unknown>;
   for (const [name, value] of Object.entries(json)) {
     const field = type.fields.find((each) => each.name === name || camelCase(each.name) === name);
     if (field === undefined || value === null) continue;
-    if (!field.repeated && field.kind !== 'packed') values[field.name] = valueFromJson(field, value);
-    else if (Array.isArray(value)) values[field.name] = value.map((each) => valueFromJson(field, each));
+    if (!field.repeated && field.kind !== 'packed') values[field.name] = valueFromJson(field, value, depth);
+    else if (Array.isArray(value))
+      values[field.name] = value.map((each) => valueFromJson(field, each, depth));
     else throw new ProtoError(`${name} is a list`);
   }
   return values;
@@ -70,7 +72,7 @@ function camelCase(name: string): string {
   return name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }
 
-function valueFromJson({ name, kind, names, of }: NamedField, value: unknown): unknown {
+function valueFromJson({ name, kind, names, of }: NamedField, value: unknown, depth: number): unknown {
   switch (kind) {
     case 'bytes':
       return bytesOf(value) ?? refuse(name, 'text in base64');
@@ -86,11 +88,11 @@ function valueFromJson({ name, kind, names, of }: NamedField, value: unknown): u
       return int64Of(name, value);
     case 'enum':
     case 'packed': {
-      const place = typeof value === 'number' ? value : names.indexOf(String(value));
+      const place = typeof value === 'number' ? value : typeof value === 'string' ? names.indexOf(value) : -1;
       return place < 0 ? refuse(name, `one of ${names.join(', ')}`) : place;
     }
     case 'message':
-      return of === null ? value : fromJson(of(), value);
+      return of === null ? value : fromJson(of(), value, depth + 1);
   }
 }
 

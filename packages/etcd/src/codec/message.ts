@@ -5,7 +5,7 @@
  * A field that did not come has its default: 0, false, nothing in it, or null for a message. A default is not
  * written.
  */
-import { ProtoError, ProtoReader, WIRE } from './proto-reader.js';
+import { checkDepth, ProtoError, ProtoReader, WIRE } from './proto-reader.js';
 
 /**
  * Writes the bytes of Protocol Buffers from the end to the beginning. So the length of a message is known when it
@@ -220,7 +220,8 @@ export class Message<Read, Written> {
     return { ...this.#defaults } as Read;
   }
 
-  readFrom(reader: ProtoReader): Values {
+  readFrom(reader: ProtoReader, depth = 0): Values {
+    checkDepth(depth);
     const values: Values = { ...this.#defaults };
     while (!reader.isAtEnd) {
       const tag = reader.number();
@@ -231,7 +232,7 @@ export class Message<Read, Written> {
         continue;
       }
       if (wire !== WIRES[known.kind]) throw new ProtoError(`${known.name} is of another type`);
-      const value = readValue(reader, known);
+      const value = readValue(reader, known, depth);
       if (!known.repeated) values[known.name] = value;
       else if (values[known.name] === NONE) values[known.name] = [value];
       else (values[known.name] as unknown[]).push(value);
@@ -261,7 +262,7 @@ export function define<F extends Fields>(fields: F): Defined<F> {
   return new Message(fields);
 }
 
-function readValue(reader: ProtoReader, { kind, of }: NamedField): unknown {
+function readValue(reader: ProtoReader, { kind, of }: NamedField, depth: number): unknown {
   switch (kind) {
     case 'bytes':
       return reader.view();
@@ -281,7 +282,7 @@ function readValue(reader: ProtoReader, { kind, of }: NamedField): unknown {
         return values;
       });
     case 'message':
-      return reader.within((inner) => of?.().readFrom(inner));
+      return reader.within((inner) => of?.().readFrom(inner, depth + 1));
   }
 }
 

@@ -3,6 +3,14 @@
 /** The bytes are no message of the expected type. */
 export class ProtoError extends Error {}
 
+/** A transaction of etcd nests at most 128 others, with two messages for each. */
+const DEPTH_MAX = 300;
+
+/** Messages are read by recursion, so their depth is limited. @throws ProtoError */
+export function checkDepth(depth: number): void {
+  if (depth > DEPTH_MAX) throw new ProtoError(`messages are nested more than ${DEPTH_MAX} levels deep`);
+}
+
 /** Protobuf's wire types, which say how long a field is. */
 export const WIRE = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const;
 

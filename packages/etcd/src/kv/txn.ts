@@ -226,6 +226,8 @@ class ConditionJudge {
 
 /** The most conditions, and the most operations of each branch, including those of nested transactions. */
 const OPERATIONS_MAX = 128;
+/** In all branches together. Each put is checked against each deletion, while the replica does nothing else. */
+const ALL_OPERATIONS_MAX = 4_096;
 
 interface Touched {
   /** Keys, as text of one character for each byte. */
@@ -236,6 +238,7 @@ interface Touched {
 /** @throws StatusError */
 function checkTxn(txn: TxnRequest): void {
   checkOperations(txn, OPERATIONS_MAX);
+  if (countOperations(txn) > ALL_OPERATIONS_MAX) throw status('tooManyOps');
   touchedBy(txn.success);
   touchedBy(txn.failure);
 }
@@ -259,6 +262,13 @@ function checkOperations({ compare, success, failure }: TxnRequest, max: number)
     else if (each.request_txn !== null) checkOperations(each.request_txn, max - count);
     else throw status('keyNotFound');
   }
+}
+
+function countOperations({ success, failure }: TxnRequest): number {
+  return [...success, ...failure].reduce(
+    (sum, { request_txn: inner }) => sum + 1 + (inner === null ? 0 : countOperations(inner)),
+    0,
+  );
 }
 
 /**

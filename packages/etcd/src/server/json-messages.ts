@@ -68,14 +68,17 @@ function parseLine(line: string): unknown {
 /** Finds numbers that may be too long. Most texts have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
 const TEXTS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
-const WHOLE = /^-?[1-9]\d{15,}$/;
+/** No field has more digits, and converting a million of them takes seconds. */
+const WHOLE = /^-?[1-9]\d{15,19}$/;
 /** Marks a number that was made text for JSON.parse(). */
 const MARK = String.raw`\u0000`;
-const MARKED = /^\0-?\d+$/;
+const MARKED = /^\0-?\d{1,20}$/;
 
 /** @throws SyntaxError */
 export function parseExactJson(text: string): unknown {
-  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
+  // Parsed first in any case: on a string that is never closed, TEXTS_AND_NUMBERS takes quadratic time.
+  const json: unknown = JSON.parse(text);
+  if (!LONG_NUMBER.test(text)) return json;
   const marked = text.replace(TEXTS_AND_NUMBERS, (each) => (WHOLE.test(each) ? `"${MARK}${each}"` : each));
   return JSON.parse(marked, (_, value: unknown) =>
     typeof value === 'string' && MARKED.test(value) ? BigInt(value.slice(1)) : value,
