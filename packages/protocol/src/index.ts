@@ -15,7 +15,7 @@ export * from './queues.js';
 export * from './queue-changes.js';
 export * from './schedules.js';
 
-export { decodeCommand, encodeCommand, splitAsked } from './commands/command-codec.js';
+export { decodeCommand, decodeLoggedCommand, encodeCommand, splitAsked } from './commands/command-codec.js';
 export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
 export * from './commands/command-peek.js';
 export type * from './commands/commands.js';

@@ -1,5 +1,6 @@
 /** Where the jobs of a queue lie (JOBS.md, "Keys"). They are ordinary keys. */
 import { checkName, journalDigits } from './journals.js';
+import { JOB_DELAY_MS_MAX } from './limits.js';
 
 /** A job as it is stored. */
 export interface JobRecord {
@@ -28,6 +29,19 @@ export interface CrashRecord {
 
 /** Why a schedule did not add its latest job. These words are stored, so they never change. */
 export type SkipReason = 'quota-exceeded' | 'data-too-large' | 'too-many-queues';
+
+/** Could a job have been added with these options? A record that was written by hand may hold anything. */
+export function hasValidOptions({
+  attempts,
+  backoffMs,
+  attemptTimeoutMs = 0,
+  keepMs = 0,
+}: Partial<JobRecord>): boolean {
+  const isDuration = (ms = -1): boolean => Number.isInteger(ms) && ms >= 0 && ms <= JOB_DELAY_MS_MAX;
+  return (
+    Number.isSafeInteger(attempts) && [backoffMs, attemptTimeoutMs, keepMs].every((ms) => isDuration(ms))
+  );
+}
 
 /** So many jobs begin in `perMs` at most, of all workers together. */
 export interface QueueLimit {

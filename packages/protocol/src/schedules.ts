@@ -5,7 +5,7 @@ import { parseCron, quoted } from './cron/expression.js';
 import { nextInstant } from './cron/next-run.js';
 import { findTimeZone, isAmbiguousTimeZone, type TimeZone, timeZoneAdvice } from './cron/time-zone.js';
 import { KvdError } from './errors.js';
-import { joinJsonMembers, jsonDepth, jsonMembers } from './json/json-scan.js';
+import { ifString, ifWhole, joinJsonMembers, jsonDepth, jsonMembers } from './json/json-scan.js';
 import { JOB_DELAY_MS_MAX } from './limits.js';
 
 /** A cron expression, read as Vixie cron reads it. `timeZone` is an IANA name such as Europe/Berlin. Default: UTC. */
@@ -137,11 +137,11 @@ export function scheduleJson(id: string, record: string, data = 'null'): string 
   const members = jsonMembers(record);
   const fields = {
     id: JSON.stringify(id),
-    cron: members.get('cron'),
-    timeZone: members.get('timeZone'),
-    everyMs: members.get('everyMs'),
-    nextMs: members.get('nextMs') ?? 'null',
-    skipped: members.get('skipped'),
+    cron: ifString(members.get('cron')),
+    timeZone: ifString(members.get('timeZone')),
+    everyMs: ifWhole(members.get('everyMs')),
+    nextMs: ifWhole(members.get('nextMs')) ?? 'null',
+    skipped: ifString(members.get('skipped')),
     data: jsonDepth(data) === null ? undefined : data.trim(),
   };
   return joinJsonMembers(Object.entries(fields)).replace(/[\r\n]+/g, ' ');

@@ -1,5 +1,17 @@
 /** Jobs and schedules as anybody sees them. */
-import { dataIn, jobJson, type JobState, KvdError, type SkipReason, type StoredJob } from '@kvd/protocol';
+import { isUtf8 } from 'node:buffer';
+import {
+  dataIn,
+  ifWhole,
+  JOB_ID_BYTES_MAX,
+  jsonMembers,
+  jobJson,
+  type JobState,
+  KvdError,
+  type SkipReason,
+  type StoredJob,
+} from '@kvd/protocol';
+import type { Entry } from '../entry.js';
 import type { Jsonified } from './jsonified.js';
 
 export interface JobView<Data = unknown> {
@@ -47,6 +59,23 @@ export function withJson<View>(json: string, others: PropertyDescriptorMap = {})
 
 export function viewOf<Data>(job: StoredJob): JobView<Data> {
   return withJson(jobJson(job), { text: { value: () => dataIn(job.record).text } });
+}
+
+/** The id at the end of a key. Null: no job or schedule can have it, so the key was written by hand. */
+export function idIn({ key, keyBytes }: Entry, prefix: string): string | null {
+  const id = key.slice(prefix.length);
+  const isId = /^\P{Cc}+$/u.test(id) && Buffer.byteLength(id) <= JOB_ID_BYTES_MAX && isUtf8(keyBytes);
+  return isId ? id : null;
+}
+
+/** The fields of a record as JSON texts. None if it was written by hand and is not a JSON object. */
+export function membersIn(entry: Entry | undefined): ReadonlyMap<string, string> {
+  return jsonMembers(entry?.text() ?? '');
+}
+
+/** A field that is a whole number from 0. Anything else counts as 0. */
+export function wholeIn(members: ReadonlyMap<string, string>, name: string): number {
+  return Number(ifWhole(members.get(name)) ?? 0);
 }
 
 /** Reads the value of a key of a queue. @throws KvdError KVD_BAD_REQUEST: somebody has changed it by hand */

@@ -6,7 +6,6 @@ import {
   type EnqueueDone,
   type EnqueueOptions,
   JOB_ROOM_MAX,
-  type JobRecord,
   type JobsPage,
   type JobState,
   journalDigits,
@@ -28,7 +27,16 @@ import { onAbort } from '../dispatch/abort.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import { op } from '../txn.js';
 import type { ClusterVersion } from './cluster-version.js';
-import { type JobView, recordIn, type Schedule, viewOf, withJson } from './job-view.js';
+import {
+  idIn,
+  type JobView,
+  membersIn,
+  recordIn,
+  type Schedule,
+  viewOf,
+  wholeIn,
+  withJson,
+} from './job-view.js';
 import type { Jsonified } from './jsonified.js';
 import { addAgain } from './old-clusters.js';
 import { type AskJobs, commit, type Operations } from './operations.js';
@@ -224,7 +232,11 @@ export class Queue<Data = unknown> {
     const [paused, limit] = await Promise.all(
       ['paused', 'limit'].map((key) => this.kv.get(this.keys.prefix + key, options)),
     );
-    return { paused: paused !== undefined, limit: limit ? recordIn<QueueLimit>(limit) : null };
+    const members = membersIn(limit);
+    const jobs = wholeIn(members, 'jobs');
+    const perMs = wholeIn(members, 'perMs');
+    // The cluster ignores a limit that is not valid.
+    return { paused: paused !== undefined, limit: jobs > 0 && perMs > 0 ? { jobs, perMs } : null };
   }
 
   /**
@@ -268,7 +280,8 @@ export class Queue<Data = unknown> {
     const { kv, keys } = this;
     const found: Schedule<Data>[] = [];
     for await (const entry of kv.scan({ ...options, prefix: keys.of('schedule') })) {
-      const id = entry.key.slice(keys.of('schedule').length);
+      const id = idIn(entry, keys.of('schedule'));
+      if (id === null) continue;
       const data = await kv.get(keys.of('scheduled', id), options);
       found.push(withJson(scheduleJson(id, entry.text(), data?.text())));
     }
@@ -302,13 +315,20 @@ export class Queue<Data = unknown> {
     checkOptions(options, ['revision']);
     const prefix = this.keys.of('failed');
     for await (const entry of this.kv.scan({ ...options, prefix })) {
-      const id = entry.key.slice(prefix.length);
-      const { error, failedMs } = recordIn<FailedJob>(entry);
+      const id = idIn(entry, prefix);
+      if (id === null) continue;
       const stored = await this.kv.get(this.keys.of('job', id), options);
       if (stored === undefined) continue;
-      const { data, attempts } = recordIn<JobRecord>(stored);
-      const text = (): string => dataIn(stored.value).text;
-      yield { id, data: data as Jsonified<Data>, text, attempts, error, failedMs };
+      const failure = membersIn(entry);
+      const data = dataIn(stored.value);
+      yield {
+        id,
+        data: data.parse() as Jsonified<Data>,
+        text: () => data.text,
+        attempts: wholeIn(membersIn(stored), 'attempts'),
+        error: JSON.parse(failure.get('error') ?? '"its record was edited by hand"') as string,
+        failedMs: wholeIn(failure, 'failedMs'),
+      };
     }
   }
 
@@ -325,8 +345,10 @@ export class Queue<Data = unknown> {
     checkOptions(options);
     const prefix = this.keys.of('failed');
     const ids: string[] = [];
-    for await (const { key } of this.kv.scan({ ...PRESENT, prefix, keysOnly: true }))
-      ids.push(key.slice(prefix.length));
+    for await (const entry of this.kv.scan({ ...PRESENT, prefix, keysOnly: true })) {
+      const id = idIn(entry, prefix);
+      if (id !== null) ids.push(id);
+    }
     let count = 0;
     while (ids.length > 0) {
       const some = ids.splice(0, RETRIES_AT_ONCE).map((id) => this.beginAgain(id, options));

@@ -1,5 +1,5 @@
 /** Waits for the end of a job. */
-import { CANCELLED, type JobsPage, KvdError, type QueueKeys } from '@kvd/protocol';
+import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import { viewOf } from './job-view.js';
 import type { AskJobs, Operations } from './operations.js';
@@ -33,7 +33,11 @@ export async function resultOf(
       throw error;
     });
     const job = jobs[0] && viewOf(jobs[0]);
-    if (job?.state === 'failed') throw failed(id, String(job.error));
+    if (job?.state === 'failed')
+      throw failed(
+        id,
+        typeof job.error === 'string' ? job.error : (jsonMembers(job.json()).get('error') ?? ''),
+      );
     if (job !== undefined) return job.result;
     // The job has not ended yet.
     if (next !== null) continue;

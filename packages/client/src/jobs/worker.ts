@@ -6,6 +6,7 @@
  */
 import {
   countedAttempt,
+  hasValidOptions,
   isIsolated,
   closeTimeoutOf,
   type JobRecord,
@@ -379,8 +380,8 @@ function readJob(
     const key = `job '${given.id}'`;
     const record = recordIn<JobRecord>({ key, value: given.record });
     const notes = given.notes.length === 0 ? {} : recordIn<Notes>({ key, value: given.notes });
-    if (!Number.isSafeInteger(record.attempts) || !Number.isSafeInteger(record.backoffMs))
-      throw new Error(`${key} says not how often it may begin: was it edited by hand?`);
+    if (!hasValidOptions(record))
+      throw new Error(`${key} has options that are not valid: was it edited by hand?`);
     return {
       record,
       notes,

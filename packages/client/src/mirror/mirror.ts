@@ -175,7 +175,7 @@ export class Mirror {
     const events: WatchEvent[] = [];
     for await (const each of history) {
       if (copy.revision >= revision) return;
-      events.push(...each.events);
+      for (const event of each.events) events.push(event);
       last = Math.max(last, each.revision);
     }
     copy.advance(events, last);

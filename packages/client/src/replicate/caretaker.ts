@@ -34,6 +34,9 @@ interface Counted {
   readonly bytes: number;
 }
 
+const lowest = (numbers: readonly number[]): number =>
+  numbers.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
+
 export class Caretaker {
   private readonly marks = new Map<number, { readonly moment: Moment; readonly counted: Counted }>();
   /** Entries that this copy has applied. */
@@ -59,13 +62,13 @@ export class Caretaker {
   /** True if this copy is the one that entered first. */
   private get isFirst(): boolean {
     if (this.copies.signal.aborted) return false;
-    const first = Math.min(...this.running.map(({ createRevision }) => createRevision));
+    const first = lowest(this.running.map(({ createRevision }) => createRevision));
     return this.copies.get(this.places.copies + this.me.id)?.createRevision === first;
   }
 
   /** The highest version that all copies know. */
   get knownByAll(): number {
-    return Math.min(...this.running.map((entry) => Number(entry.text())));
+    return lowest(this.running.map((entry) => Number(entry.text())));
   }
 
   /** A condition that holds if no copy has entered since `copies` was read. */
@@ -146,7 +149,8 @@ export class Caretaker {
         success: [op.put(places.head, JSON.stringify(head))],
       });
       if (isNamed) await this.trim(id, through);
-      else await deleteSnapshots(parts, places, { only: id });
+      // With an unknown outcome, the head may name this snapshot.
+      else if (isNamed === false) await deleteSnapshots(parts, places, { only: id });
     } catch {
       // The next snapshot deletes what is left of this one.
     } finally {
@@ -161,13 +165,13 @@ export class Caretaker {
     await parts.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
   }
 
-  /** Resolves with false if it was not done, for whatever reason: it is tried again when it is due again. */
-  private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean> {
+  /** Says whether the conditions held; null: the request failed. It is tried again when it is due again. */
+  private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean | null> {
     try {
       const options = { timeoutMs: TIMEOUT_MS };
       return (await this.parts.writes.transact({ ...parts, failure: [] }, options)).succeeded;
     } catch {
-      return false;
+      return null;
     }
   }
 }

@@ -35,6 +35,19 @@ export function parseEntry(text: string): LogEntry {
   throw new KvdError('KVD_LEVEL_TOO_LOW', 'the log has an entry that this client does not know', 'not-done');
 }
 
+/** Returns null if the text is not a head, because somebody has written the key by hand. */
+export function parseHead(text: string): Head | null {
+  try {
+    const { id, through, parts, bytes, hash } = JSON.parse(text) as Head;
+    const isHead =
+      [id, hash].every((each) => typeof each === 'string') &&
+      [through, parts, bytes].every((each) => Number.isSafeInteger(each) && each >= 0);
+    return isHead ? { id, through, parts, bytes, hash } : null;
+  } catch {
+    return null;
+  }
+}
+
 export class Places {
   /** The journal that is the log. */
   readonly journal: string;

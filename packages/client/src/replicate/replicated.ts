@@ -26,7 +26,7 @@ import { ClusterClock } from './cluster-clock.js';
 import { type Apply, hashOf, Machine } from './machine.js';
 import { patiently } from './patiently.js';
 import { checkId, checkReplicateOptions, type DoOptions, type ReplicateOptions } from './options.js';
-import { type Head, type LogEntry, parseEntry, Places } from './places.js';
+import { type Head, type LogEntry, parseEntry, parseHead, Places } from './places.js';
 import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 
 /** A do() that waits for its answer. */
@@ -275,7 +275,8 @@ export class Replicated<State extends object, Command, Result> {
   private onChange(before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '' } = entry ?? before ?? {};
     if (key === this.places.head) {
-      const head = entry === undefined ? null : (JSON.parse(entry.text()) as Head);
+      const head = entry === undefined ? null : parseHead(entry.text());
+      if (entry !== undefined && head === null) return this.failAsEdited(`the key ${key} is not valid`);
       if (head === null || head.through < (this.head?.through ?? 0)) this.deleted = Number.POSITIVE_INFINITY;
       this.head = head ?? this.head;
       this.isHeadNew = true;
@@ -344,19 +345,29 @@ export class Replicated<State extends object, Command, Result> {
     this.isLoading = true;
     try {
       const text = await readSnapshot(this.parts, this.places, head, {});
-      if (text !== null) {
-        this.machine = Machine.parse(this.applied, text);
-        this.through = head.through;
-        this.caretaker?.loaded();
-        this.checkVersion(this.machine);
-        for (const caller of this.callers.keys()) this.answerFromState(caller);
-      }
+      if (text === null) {
+        // A snapshot is deleted only after the head names a newer one.
+        await this.log?.sync();
+        if (this.head?.id === head.id) this.failAsEdited('parts of its snapshot are missing');
+      } else this.adopt(head, text);
     } catch {
       // The cluster may be away. The mirror ends when it is gone for good.
     }
     this.isLoading = false;
     if (this.through < head.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
     this.onStep();
+  }
+
+  private adopt(head: Head, snapshot: string): void {
+    try {
+      this.machine = Machine.parse(this.applied, snapshot);
+    } catch {
+      return this.failAsEdited('its snapshot is not valid');
+    }
+    this.through = head.through;
+    this.caretaker?.loaded();
+    this.checkVersion(this.machine);
+    for (const caller of this.callers.keys()) this.answerFromState(caller);
   }
 
   private checkVersion({ moment }: Machine): void {
@@ -392,6 +403,11 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   // The end
+
+  private failAsEdited(why: string): void {
+    const message = `${this.what} cannot be read: ${why}. Were its keys edited by hand? Restore or delete them`;
+    this.fail(new KvdError('KVD_STATE_DIVERGED', message, 'not-done'));
+  }
 
   private fail(error: KvdError): void {
     if (this.refusal !== null) return;

@@ -1,32 +1,17 @@
 /** Queues: a line for each, and the page of one with its jobs by state and its schedules. */
 import { useSignal } from '@preact/signals';
 import { type Bytes, bytesOf, encoded, shown } from '../api/bytes.js';
-import { call, callJson, sentenceOf } from '../api/call.js';
+import { call, sentenceOf } from '../api/call.js';
 import { Command, Empty, Problem } from '../parts/basics.js';
 import { shellWord } from '../parts/command-text.js';
 import { count, duration, moment } from '../parts/format.js';
 import { hrefOf } from '../state/route.js';
 import { Part, useFresh } from './part.js';
+import { type QueueNote, readQueue, type State, STATES } from './queue-counts.js';
 
-/** The states of jobs, with the folder that has a key for each. */
-const FOLDERS = {
-  waiting: 'ready',
-  delayed: 'later',
-  running: 'running',
-  failed: 'failed',
-  done: 'done',
-} as const;
-type State = keyof typeof FOLDERS;
-const STATES = Object.keys(FOLDERS) as readonly State[];
 const JOBS_SHOWN = 50;
 /** Characters of data and errors that are shown before they are unfolded. */
 const FOLDED_LENGTH = 80;
-
-export interface QueueNote {
-  readonly name: Bytes;
-  readonly counts: Readonly<Record<string, number>>;
-  readonly isPaused: boolean;
-}
 
 interface Job {
   readonly id: string;
@@ -48,19 +33,6 @@ interface Schedule {
   readonly everyMs?: number;
   readonly nextMs: number | null;
   readonly data: unknown;
-}
-
-export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueNote> {
-  const keysBelow = async (folder: string): Promise<number> => {
-    const path = `/v1/kv?prefix=kvd/queue/${encoded(name)}/${folder}&count_only`;
-    return (await callJson<{ readonly count: number }>(path, { signal })).count;
-  };
-  const counts = STATES.map(async (state) => [state, await keysBelow(`${FOLDERS[state]}/`)] as const);
-  return {
-    name,
-    counts: Object.fromEntries(await Promise.all(counts)),
-    isPaused: (await keysBelow('paused')) > 0,
-  };
 }
 
 /** Reads lines of JSON. Numbers that JavaScript would round stay as they are written, where the browser can do that. */

@@ -1,7 +1,7 @@
 /** What programs share that is made of keys under kvd/: journals, queues and groups. */
 import { type Bytes, bytesIn } from '../api/bytes.js';
 import { allLines } from '../api/streams.js';
-import { type QueueNote, readQueue } from './queue-view.js';
+import { type QueueNote, readQueue } from './queue-counts.js';
 
 export interface JournalNote {
   readonly name: string;
@@ -21,6 +21,7 @@ export interface Shared {
 
 const QUEUES = 'kvd/queue/';
 const GROUPS = 'kvd/group/';
+const QUEUE_NAME_BYTES_MAX = 256;
 const SHOWN_MAX = 50;
 const MEMBERS_MAX = 1_000;
 
@@ -31,10 +32,13 @@ export async function readShared(signal: AbortSignal): Promise<Shared> {
     allLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
     allLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
   ]);
-  const names = queues.filter((line) => !('more' in line)).map((line) => bytesIn(line, 'folder'));
+  // Keys that were put by hand make lines that are no folders, and folders that no queue can have as its name.
+  const names = queues
+    .map((line) => bytesIn(line, 'folder').slice(QUEUES.length, -1))
+    .filter((name) => name.length > 0 && name.length <= QUEUE_NAME_BYTES_MAX);
   return {
     journals: journals.slice(0, SHOWN_MAX),
-    queues: await Promise.all(names.map((folder) => readQueue(folder.slice(QUEUES.length, -1), signal))),
+    queues: await Promise.all(names.map((name) => readQueue(name, signal))),
     groups: groupsOf(members),
   };
 }

@@ -8,6 +8,8 @@ export interface Token {
   readonly text: string;
 }
 
+/** Indentation grows with the square of the depth: 40 KB of brackets would become 800 MB. */
+const DEPTH_MAX = 64;
 const PARTS = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:]/g;
 
 /** Null: it is no JSON object or list. */
@@ -24,7 +26,16 @@ function oneLine(text: string): string | null {
   return readJson(text) === null ? null : (text.match(PARTS) ?? []).join('');
 }
 
-/** Null: it is no JSON object or list. */
+function isTooDeep(parts: readonly string[]): boolean {
+  let depth = 0;
+  return parts.some((part) => {
+    if (part === '{' || part === '[') depth += 1;
+    else if (part === '}' || part === ']') depth -= 1;
+    return depth > DEPTH_MAX;
+  });
+}
+
+/** Null: it is no JSON object or list, or nested too deeply to be laid out. */
 export function readJson(text: string): readonly Token[] | null {
   if (!/^\s*[[{]/.test(text)) return null;
   try {
@@ -33,6 +44,7 @@ export function readJson(text: string): readonly Token[] | null {
     return null;
   }
   const parts = text.match(PARTS) ?? [];
+  if (isTooDeep(parts)) return null;
   let depth = 0;
   const line = (): string => `\n${'  '.repeat(depth)}`;
   return parts.map((part, i): Token => {

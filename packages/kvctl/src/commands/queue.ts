@@ -8,8 +8,9 @@ import {
   type ScheduleOptions,
   type Timetable,
 } from '@kvd/client';
-import { writeJson } from '@kvd/protocol';
+import { canonicalJson, joinJsonMembers, jsonMembers, timeJson, writeJson } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
+import { inspect } from 'node:util';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
@@ -130,13 +131,20 @@ export const queueStatus = onQueue(async (queue, _, { out }) => {
   await out.result({ ...status, ...(paused && { paused }), ...(limit && { limit }) }, lines.join('\n'));
 });
 
-const timeOf = (ms: number): string => new Date(ms).toISOString();
-const firstLine = (text = ''): string => String(text).split('\n', 1)[0] ?? '';
+/** A field of a job or schedule as compact JSON, however deeply it is nested. Null: there is no such field. */
+const fieldOf = (json: string, name: string): string | null =>
+  canonicalJson(jsonMembers(json).get(name) ?? '');
+
+/** The first line of an error. Programs that move jobs by hand may store any JSON there. */
+function errorLine(error: unknown): string {
+  if (typeof error === 'string') return error.split('\n', 1)[0] ?? '';
+  return error === undefined ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY, compact: true });
+}
 
 export const queueList = onQueue(
   async (queue, { state }: { readonly state: JobState | undefined }, { out }) => {
     for await (const job of queue.jobs(state && { state })) {
-      const progress = JSON.stringify(job.progress) ?? '-';
+      const progress = fieldOf(job.json(), 'progress') ?? '-';
       const data = inOneLine(new JsonText(job.text()));
       const columns = [
         job.id,
@@ -144,7 +152,7 @@ export const queueList = onQueue(
         `${job.attempt}/${job.attempts}`,
         progress,
         data,
-        firstLine(job.error),
+        errorLine(job.error),
       ];
       await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
     }
@@ -155,17 +163,35 @@ export const queueShow = onQueue(async (queue, { id }: JobArgs, { out }) => {
   const job = await queue.get(id);
   if (job === undefined) return `job '${id}'`;
   const lines = Object.entries(job).map(([field, value]: [string, unknown]) => {
-    if (field.endsWith('Ms')) return `${field.slice(0, -2)}\t${timeOf(value as number)}`;
-    return `${field}\t${typeof value === 'string' ? value : field === 'data' ? job.text() : JSON.stringify(value)}`;
+    if (field.endsWith('Ms')) return `${field.slice(0, -2)}\t${timeJson(value as number)}`;
+    return `${field}\t${typeof value === 'string' ? value : field === 'data' ? job.text() : fieldOf(job.json(), field)}`;
   });
   return out.result(new JsonText(job.json()), lines.join('\n'));
 });
 
+/** An error that is nested too deeply to be written as JSON is given as text. */
+function errorJson(error: unknown): string {
+  try {
+    return writeJson(error, 'error');
+  } catch {
+    return JSON.stringify(errorLine(error));
+  }
+}
+
 export const queueFailed = onQueue(async (queue, _, { out }) => {
-  for await (const { failedMs, text, ...job } of queue.failed()) {
-    const time = timeOf(failedMs);
-    const json = writeJson({ ...job, data: new JsonText(text()), time }, '');
-    await out.result(new JsonText(json), `${job.id}\t${time}\t${firstLine(job.error)}`);
+  for await (const { id, text, attempts, error, failedMs } of queue.failed()) {
+    const time = timeJson(failedMs);
+    const fields = {
+      id: JSON.stringify(id),
+      data: text(),
+      attempts: String(attempts),
+      error: errorJson(error),
+      time: JSON.stringify(time),
+    };
+    await out.result(
+      new JsonText(joinJsonMembers(Object.entries(fields))),
+      `${id}\t${time}\t${errorLine(error)}`,
+    );
   }
 });
 
@@ -223,16 +249,7 @@ export async function queueSchedule(
 export const queueSchedules = onQueue((queue, _, context) => printSchedules(queue, context));
 
 async function printSchedules(queue: Queue, { out }: Context, only?: string): Promise<void> {
-  for (const {
-    id,
-    cron,
-    timeZone = 'UTC',
-    everyMs = 0,
-    nextMs,
-    skipped,
-    data,
-    json,
-  } of await queue.schedules()) {
+  for (const { id, cron, timeZone = 'UTC', everyMs = 0, nextMs, skipped, json } of await queue.schedules()) {
     if (only !== undefined && id !== only) continue;
     const when = cron === undefined ? `${everyMs / 1_000}s` : `${cron} (${timeZone})`;
     await out.result(
@@ -240,8 +257,8 @@ async function printSchedules(queue: Queue, { out }: Context, only?: string): Pr
       [
         id,
         when,
-        nextMs ? timeOf(nextMs) : '-',
-        JSON.stringify(data),
+        nextMs ? timeJson(nextMs) : '-',
+        fieldOf(json(), 'data'),
         ...(skipped ? [`skipped: ${skipped}`] : []),
       ].join('\t'),
     );

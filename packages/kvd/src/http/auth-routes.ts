@@ -26,6 +26,7 @@ import {
   type RightsUpdate,
   type Role,
   ROOT_ROLE,
+  timeJson,
   type TokenId,
 } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
@@ -178,8 +179,8 @@ function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boo
     tokens: tokens.map((token) => ({
       name: token.name,
       ...rightsJson(token, roles),
-      created: new Date(token.createdMs).toISOString(),
-      ...(token.rights.endsMs === 0 ? {} : { ends: new Date(token.rights.endsMs).toISOString() }),
+      created: timeJson(token.createdMs),
+      ...(token.rights.endsMs === 0 ? {} : { ends: timeJson(token.rights.endsMs) }),
       ...limitsJson(token),
       ...(token.hasPassword === true && { password: true }),
       ...(token.held !== undefined && { held: token.held }),

@@ -8,6 +8,7 @@
 import {
   afterFailure,
   countedAttempt,
+  hasValidOptions,
   jobJson,
   type JobRecord,
   joinJsonMembers,
@@ -89,8 +90,8 @@ async function nextJob(
 
 /** A record that somebody has spoilt by hand has no attempts. */
 function recordOf({ record }: StoredJob): JobRecord {
-  const fields = parseRecordJson(Buffer.from(record).toString());
-  return { data: null, attempts: 0, backoffMs: 0, ...(typeof fields === 'object' && fields) };
+  const fields = (parseRecordJson(Buffer.from(record).toString()) ?? {}) as JobRecord;
+  return hasValidOptions(fields) ? fields : { data: null, attempts: 0, backoffMs: 0 };
 }
 
 /** Ends the worker's hold on the job. False: it has lost the job before. */

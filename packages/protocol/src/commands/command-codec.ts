@@ -65,6 +65,7 @@ import {
 } from './levels.js';
 import { quotaUpdate } from '../rights/quotas.js';
 import {
+  checkTokenName,
   limitsUpdate,
   moreRights,
   type MoreRights,
@@ -167,7 +168,11 @@ const chosenLease: Codec<CommandOf<'lease-grant'>> = codec(
 /** Absent rights are written as none. */
 const more: Codec<MoreRights> = {
   ...moreRights,
-  write: (out, rights: MoreRights | undefined) => moreRights.write(out, rights ?? NO_MORE),
+  write: (out, given: MoreRights | undefined) => {
+    const rights = given ?? NO_MORE;
+    for (const role of rights.roles) checkTokenName(role);
+    moreRights.write(out, rights);
+  },
 };
 const somePassword = optional(password);
 const wideCreate: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
@@ -343,8 +348,17 @@ function writeCommand(out: MsgpackWriter, number: number, command: Command): voi
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function decodeCommand(bytes: Uint8Array): Command {
+  return decodeFor('request', bytes);
+}
+
+/** As decodeCommand, for a command in the log. The result is the same on every runtime. */
+export function decodeLoggedCommand(bytes: Uint8Array): Command {
+  return decodeFor('log', bytes);
+}
+
+function decodeFor(purpose: 'request' | 'log', bytes: Uint8Array): Command {
   checkLength(bytes.length);
-  const reader = new MsgpackReader(bytes, 'request');
+  const reader = new MsgpackReader(bytes, purpose);
   const command = readType(reader).fields.read(reader);
   reader.end('command');
   return command;
@@ -471,7 +485,7 @@ function inner(...refused: readonly Command['type'][]): Codec<Uint8Array> {
     },
     (reader) => {
       const bytes = readInner(reader, refused);
-      decodeCommand(bytes);
+      decodeFor(reader.purpose === 'log' ? 'log' : 'request', bytes);
       return bytes;
     },
   );

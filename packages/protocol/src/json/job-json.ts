@@ -1,10 +1,10 @@
 /**
  * The JSON form of a job, in the client, kvctl and HTTP. User data appears exactly as it was sent, however deeply it is
- * nested. A field that is not valid JSON, because its key was written by hand, is left out.
+ * nested. A field that is not valid JSON or has the wrong type, because its key was written by hand, is left out.
  */
 import type { CrashRecord } from '../queues.js';
 import type { StoredJob } from '../requests/responses.js';
-import { joinJsonMembers, jsonDepth, jsonMembers, parseRecordJson } from './json-scan.js';
+import { ifWhole, joinJsonMembers, jsonDepth, jsonMembers, parseRecordJson } from './json-scan.js';
 import { JsonText, writeJson } from './json-text.js';
 
 const membersOf = (record: Uint8Array): ReadonlyMap<string, string> =>
@@ -29,7 +29,9 @@ function crashesOf({ notes }: Attempt): Partial<CrashRecord> {
 
 /** The number of the attempt, without the earlier ones that ended in a crash which another job may have caused. */
 export function countedAttempt(job: Attempt): number {
-  return job.attempt === 1 ? 1 : Math.max(1, job.attempt - (Number(crashesOf(job).excused) || 0));
+  if (job.attempt === 1) return 1;
+  const { excused } = crashesOf(job);
+  return Math.max(1, job.attempt - (typeof excused === 'number' ? excused : 0));
 }
 
 /** Does this attempt have to run alone, because the job may be the one that crashes its workers? */
@@ -48,11 +50,11 @@ export function jobJson(job: StoredJob, more: object = {}): string {
     state: JSON.stringify(state),
     data: record.get('data'),
     attempt: String(attempts > 0 ? Math.min(attempt, attempts) : attempt),
-    attempts: record.get('attempts'),
+    attempts: ifWhole(record.get('attempts')),
     progress: membersOf(job.notes).get('progress'),
     result: validJson(job.result),
     error: state === 'done' ? undefined : validJson(job.error),
-    addedMs: record.get('addedMs'),
+    addedMs: ifWhole(record.get('addedMs')),
     startMs: startMs === 0 ? undefined : String(startMs),
     endMs: endMs === 0 ? undefined : String(endMs),
   };

@@ -105,6 +105,17 @@ export function joinJsonMembers(
   return `{${text}}`;
 }
 
+/** The JSON of a member, if it is a whole number from 0. */
+export function ifWhole(json: string | undefined): string | undefined {
+  const number = Number(json);
+  return Number.isSafeInteger(number) && number >= 0 ? json : undefined;
+}
+
+/** The JSON of a member, if it is a string. */
+export function ifString(json: string | undefined): string | undefined {
+  return json?.startsWith('"') === true ? json : undefined;
+}
+
 /** No record of kvd has a field below this depth. */
 const RECORD_DEPTH_MAX = 2;
 /** A text of this length is nested at most half as deep, which every engine can parse. */

@@ -34,7 +34,8 @@ export function journalEntryJson(
   return { ...fields, ...(wallMs > 0 && { time: timeJson(wallMs) }), ...(principal !== '' && { principal }) };
 }
 
-function timeJson(wallMs: number): string {
+/** A time in ISO 8601. One beyond the range of dates shows as the last date. */
+export function timeJson(wallMs: number): string {
   return new Date(Math.min(wallMs, DATE_MS_MAX)).toISOString();
 }
 

@@ -11,8 +11,9 @@ import { KvdError } from '../errors.js';
 /**
  * Decides the codes of refusals. 'frame': the sender does not speak the protocol (KVD_BAD_FRAME). 'request':
  * a single request is not valid (KVD_BAD_REQUEST, or KVD_TOO_LARGE when a length exceeds its bound).
+ * 'log': as 'request', for a command that a replica has already admitted. Checks that depend on the runtime are left out.
  */
-export type ReaderPurpose = 'frame' | 'request';
+export type ReaderPurpose = 'frame' | 'request' | 'log';
 
 const TWO_TO_32 = 2 ** 32;
 /** The upper 32 bits of 2^53 - 1. */

@@ -172,9 +172,11 @@ export interface OwnerAnswer {
 
 /** A name is printed in tables and logs, so it has no white space and no control characters. */
 const NAME = /^[\p{L}\p{N}\p{P}\p{S}]+$/u;
+/** What NAME refuses in every version of Unicode. The state relies on names without control characters. */
+const NEVER_A_NAME = /^$|[ \p{Cc}]/u;
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
-function checkTokenName(name: string): void {
+export function checkTokenName(name: string): void {
   const bytes = Buffer.byteLength(name);
   if (bytes > TOKEN_NAME_BYTES_MAX)
     throw new KvdError(
@@ -185,17 +187,30 @@ function checkTokenName(name: string): void {
     throw new KvdError('KVD_BAD_REQUEST', 'the name of a token has letters, digits and signs, no spaces');
 }
 
-export const tokenName: Codec<string> = codec(
-  (out, name) => {
-    checkTokenName(name);
-    out.str(name, TOKEN_NAME_BYTES_MAX);
-  },
+/**
+ * A name as the log, the state and responses hold it.
+ *
+ * Rule: NAME is checked when a request arrives, and never afterwards.
+ * Why: what counts as a letter depends on the runtime's version of Unicode. A replica on an older runtime must apply
+ *   and load a name that a newer one has admitted.
+ */
+const storedName: Codec<string> = codec(
+  (out, name) => out.str(name, TOKEN_NAME_BYTES_MAX),
   (reader) => {
     const name = reader.readStr('token name', TOKEN_NAME_BYTES_MAX);
-    checkTokenName(name);
+    if (reader.purpose === 'request' || NEVER_A_NAME.test(name)) checkTokenName(name);
     return name;
   },
 );
+
+/** A name in a command. */
+export const tokenName: Codec<string> = {
+  ...storedName,
+  write: (out, name) => {
+    checkTokenName(name);
+    storedName.write(out, name);
+  },
+};
 
 /** Write includes read. */
 export type Access = 'read' | 'write';
@@ -220,14 +235,14 @@ export type RangeGrant = Decoded<typeof rangeGrant>;
 export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 
 /** Rights by range that have a name, so that many tokens can have them. */
-export const roleCodec = record('role', { name: tokenName, ranges: roleRanges });
+export const roleCodec = record('role', { name: storedName, ranges: roleRanges });
 export type Role = Decoded<typeof roleCodec>;
 
 /** Rights that members below ROLES_LEVEL do not know. */
 export const moreRights = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
   /** Names of roles. The token has all rights of each. */
-  roles: list('roles', TOKEN_ROLES_MAX, tokenName),
+  roles: list('roles', TOKEN_ROLES_MAX, storedName),
 });
 export type MoreRights = Decoded<typeof moreRights>;
 
@@ -258,7 +273,7 @@ export type RightsUpdate = Decoded<typeof rightsUpdate>;
 
 /** A token as the state keeps it. */
 export const tokenFields = {
-  name: tokenName,
+  name: storedName,
   id: identifier('token id'),
   rights: tokenRights,
   /** Wall-clock time at which it got its present secret. */

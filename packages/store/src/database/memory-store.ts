@@ -248,7 +248,9 @@ export class MemoryStore implements CompactableStore {
   begin(): StoreBatch {
     const taken: StoreOp[] = [];
     return {
-      add: (ops) => void taken.push(...ops),
+      add: (ops) => {
+        for (const each of ops) taken.push(each);
+      },
       write: (done) => this.write(taken, done),
       drop: () => {},
     };

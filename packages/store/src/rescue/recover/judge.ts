@@ -124,7 +124,7 @@ class SurvivorJudge {
     this.knownThrough = Math.max(0, ...logs.map((log) => log.knownThrough));
     this.claimedThrough = Math.max(this.knownThrough, ...logs.map((log) => log.claimedThrough));
     for (const by of logs) for (const entry of by.accepted) this.hold(by, entry);
-    this.lastHeld = Math.max(this.knownThrough, ...this.held.keys());
+    this.lastHeld = [...this.held.keys()].reduce((a, b) => Math.max(a, b), this.knownThrough);
     this.configurations = this.knownConfigurations();
     this.history = new ConfigurationHistory(this.configurations);
   }

@@ -2,7 +2,7 @@
 import {
   type Command,
   type CommandResult,
-  decodeCommand,
+  decodeLoggedCommand,
   KvdError,
   levelOfCommand,
   NO_TOKEN,
@@ -142,7 +142,7 @@ export function errorResult(code: KvdError['code'], message: string): Failure {
 /** Decodes one command. The token that asks for it is left out. */
 export function decode(bytes: Uint8Array, principal = '', reason = ''): Decoded {
   try {
-    const command = decodeCommand(bytes);
+    const command = decodeLoggedCommand(bytes);
     // The decoder allows no deeper nesting than asked, keyed, noted, plain.
     if (command.type === 'asked') return decode(command.command);
     if (command.type === 'keyed') {

@@ -13,6 +13,7 @@ import {
 import { compareText, keyBytes, keyText } from '../../bytes/bytes.js';
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { getMany, nextPairs, type Steps } from '../../steps.js';
+import { QUEUES } from '../queues/queue-keys.js';
 import { diskRange, textRangeOf } from '../state/key-range.js';
 import { checkRecord } from '../state/kv-record.js';
 import { overlayIn, sizeOfOverlay } from '../state/overlay.js';
@@ -215,14 +216,28 @@ export function* loadRange(
   return { victims, layers, isCut: victims.length >= victimsMax };
 }
 
-/** The most keys that a batch with this many range deletions (`ranges`) can add or remove. */
-export function changesMax({ commands }: DecodedBatch, ranges: number, leases: LeaseTable): number {
-  let changes = commands.length + Math.min(ranges * DELETE_RANGE_KEYS_MAX, SLOT_DELETED_KEYS_MAX);
+/**
+ * How many keys of these ranges a batch can add or remove. That includes what queues do by themselves: a short command
+ * can make a queue move a thousand jobs, or delete jobs with all their steps.
+ */
+export function changesMax(
+  { commands }: DecodedBatch,
+  ranges: readonly RangeRead[],
+  leases: LeaseTable,
+): number {
+  const deletions = ranges.filter((range) => !isCompare(range)).length;
+  let changes = commands.length + Math.min(deletions * DELETE_RANGE_KEYS_MAX, SLOT_DELETED_KEYS_MAX);
+  if (commands.length > 1 && ranges.some(overlapsQueues)) changes += SLOT_DELETED_KEYS_MAX;
   for (const command of commands.map(plainOf)) {
     if (command?.type === 'txn') changes += Math.max(command.success.length, command.failure.length);
     for (const lease of leasesEndedBy(command)) changes += leases.get(lease)?.keys.size ?? 0;
   }
   return changes;
+}
+
+function overlapsQueues(read: RangeRead): boolean {
+  const { from, to } = textRangeOf(read);
+  return (from < QUEUES || from.startsWith(QUEUES)) && (to === '' || to > QUEUES);
 }
 
 const NO_LEASES: readonly LeaseId[] = [];

@@ -30,8 +30,11 @@ import { largeBytesOf } from './sessions.js';
 import { logicalKey, mayTake, sortMap, Table, type Taker } from './table.js';
 
 const DIGEST_BYTES = 16;
-/** The largest result that is kept: one of a transaction, with its overhead. */
-const KEPT_RESULT_BYTES_MAX = 2 * TXN_KEPT_RESULT_BYTES_MAX;
+/**
+ * The largest result that is kept: one of a transaction, with its overhead. Apply measures the ids of jobs in UTF-16
+ * units, and each of those takes up to three bytes here.
+ */
+const KEPT_RESULT_BYTES_MAX = 4 * TXN_KEPT_RESULT_BYTES_MAX;
 /** Limit of all large results together. Beyond it, another large one is refused as overloaded. */
 const LARGE_BYTES_MAX = 64 * 1024 * 1024;
 /** Stands in place of a digest, and matches every command. */

@@ -76,8 +76,7 @@ export class Preparation {
     const rangesMax = rangesPerSlotMax(level);
     const ranges = all.slice(0, rangesMax);
     const refused = new Set(all.slice(rangesMax));
-    const deletions = ranges.filter((range) => !isCompare(range)).length;
-    const changes = changesMax(batch, deletions, model.leases);
+    const changes = changesMax(batch, ranges, model.leases);
     const foreseen = this.foresight.take(ranges, changes);
     prepared.ranges = { ...NO_RANGES, disk: foreseen, refused };
     const missing = groups

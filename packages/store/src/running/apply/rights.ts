@@ -320,7 +320,9 @@ export class RightsTable extends Table {
   }
 
   private endOf({ endsMs }: TokenRights, wallMs: number): ClusterMs {
-    return endsMs === 0 ? 0 : Math.max(1, this.clusterMs + endsMs - wallMs);
+    if (endsMs === 0) return 0;
+    // The sum can exceed what a record holds if the wall clock is behind cluster time, as one that starts in 1970 is.
+    return Math.min(Math.max(1, this.clusterMs + endsMs - wallMs), Number.MAX_SAFE_INTEGER);
   }
 
   /** Returns the changes since the last call, for the event rights-changed. */

@@ -61,13 +61,21 @@ export function* journalPage(
   return { type: 'journal', entries, last, more: next !== null, revision };
 }
 
+/**
+ * Where the entries of a journal end, behind its prefix. A key that is put by hand with a number from 10^15 on does not
+ * raise `last` (numberInKey). A reader that took it for an entry would wait behind it, and miss all later entries.
+ */
+function endOf(last: number): string {
+  return journalDigits(Math.max(1e15, last + 1));
+}
+
 /** Finds entries from a key on. */
 function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<Found> {
   for (let from = first; ; ) {
     const page = yield* scanState(model, {
       ...PLAIN_SCAN,
       from,
-      to: Buffer.from(prefix + JOURNAL_END),
+      to: Buffer.from(prefix + endOf(model.journals.lastOf(prefix))),
       limit,
     });
     const numbered = page.entries.flatMap((entry) => {

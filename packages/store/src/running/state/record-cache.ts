@@ -19,6 +19,8 @@ const WAYS = 8;
 /** The index has one place for this many bytes of the ring. */
 const BYTES_PER_PLACE = 128;
 const HEADER_BYTES = 6;
+/** The length of a key is stored in 16 bits. Queues look up keys that are made of values, which can be longer. */
+const KEY_LENGTH_MAX = 0xffff;
 const ABSENT = 0xffff_ffff;
 const NOT_FOUND = -1;
 
@@ -132,7 +134,7 @@ export class RecordCache {
 
   private append(place: number, hash: number, key: string, record: KvRecord | null): void {
     const size = HEADER_BYTES + key.length + (record?.length ?? 0);
-    if (size > this.segmentBytes) {
+    if (size > this.segmentBytes || key.length > KEY_LENGTH_MAX) {
       // Too large for the cache. The entry before is outdated.
       this.positions[place] = 0;
       return;

@@ -1,0 +1,98 @@
+/**
+ * Apply is total: no command and no value makes it throw, stall or differ between replicas, and every reader answers
+ * afterwards. KVD_TEST_SEED=… repeats a run, and KVD_TOTALITY_RUNS=… sets the number of logs for each cluster version.
+ */
+import { randomInt } from 'node:crypto';
+import { inspect } from 'node:util';
+import { BATCH_BYTES_MAX, JOBS_LEVEL, LEVEL } from '@kvd/protocol';
+import fc from 'fast-check';
+import t from 'tap';
+import { type LoggedCommand, loggedCommand } from './odd-commands.js';
+import { mostly } from './odd-values.js';
+import { Replicas, withLittleStack } from './replicas.js';
+
+const seed = Number(process.env['KVD_TEST_SEED'] ?? randomInt(2 ** 31));
+const numRuns = Number(process.env['KVD_TOTALITY_RUNS'] ?? 25);
+
+type Step =
+  | { readonly type: 'batch'; readonly commands: readonly LoggedCommand[] }
+  | { readonly type: 'wait'; readonly ms: number; readonly nextInMs: number }
+  | { readonly type: 'restart' | 'replace' | 'upgrade' };
+
+const batch = fc
+  .array(loggedCommand, { minLength: 1, maxLength: 3 })
+  .filter((commands) => commands.reduce((sum, { bytes }) => sum + bytes.length, 0) < BATCH_BYTES_MAX);
+const step: fc.Arbitrary<Step> = fc.oneof(
+  { weight: 12, arbitrary: fc.record({ type: fc.constant('batch' as const), commands: batch }) },
+  {
+    weight: 5,
+    arbitrary: fc.record({
+      type: fc.constant('wait' as const),
+      ms: mostly(fc.constantFrom(0, 1_000, 61_000), fc.constant(2 ** 35), 20),
+      nextInMs: fc.constantFrom(0, 1, 1_000),
+    }),
+  },
+  { weight: 3, arbitrary: fc.record({ type: fc.constantFrom('restart', 'restart', 'replace', 'upgrade') }) },
+);
+
+/** Prints a failing log with its large values cut short. */
+function printable(steps: readonly Step[]): readonly Step[] {
+  const shorten = (_: string, value: unknown): unknown => {
+    if (typeof value === 'bigint') return `${value}n`;
+    if (typeof value !== 'object' || value === null) return value;
+    const short = Object.entries(value)
+      .filter(([field]) => field !== 'bytes')
+      .slice(0, 12)
+      .map(([field, each]) => [field, each instanceof Uint8Array ? shown(each) : each]);
+    return Array.isArray(value) ? value.slice(0, 4) : Object.fromEntries(short);
+  };
+  return Object.assign([...steps], { [fc.toStringMethod]: () => JSON.stringify(steps, shorten) });
+}
+
+function shown(bytes: Uint8Array): string {
+  const text = Buffer.from(bytes).toString('latin1');
+  return text.replace(/(.{1,6}?)\1{20,}/gs, (run, unit) => `${unit}…(${run.length} bytes)`).slice(0, 400);
+}
+
+async function replay(level: number, withAuth: boolean, steps: readonly Step[]): Promise<void> {
+  const replicas = await Replicas.start(level, withAuth);
+  for (const each of steps) {
+    if (each.type === 'batch') await replicas.run(each.commands.map(({ bytes }) => bytes));
+    else if (each.type === 'wait') {
+      replicas.pass(each.ms);
+      await replicas.housekeep(replicas.wallMs + each.nextInMs);
+    } else if (each.type === 'upgrade') await replicas.setLevel(LEVEL);
+    else await replicas[each.type]();
+  }
+  await replicas.restart();
+  // A new schedule first gets its time, and then adds a job.
+  await replicas.housekeep(replicas.wallMs);
+  await replicas.housekeep(replicas.wallMs + 1);
+  await replicas.compareReads();
+}
+
+t.test('the second replica has so little stack that recursion on user data would show', async (t) => {
+  const depthOf = (depth: number): number => (depth === 0 ? 0 : depthOf(depth - 1) + 1);
+  t.equal(depthOf(5_000), 5_000);
+  t.throws(() => withLittleStack(() => depthOf(5_000)), RangeError);
+});
+
+for (const level of [JOBS_LEVEL, LEVEL])
+  t.test(
+    `at cluster version ${level}, any log is applied alike and can be read`,
+    { timeout: 0 },
+    async (t) => {
+      t.comment(`KVD_TEST_SEED=${seed}`);
+      const log = fc.array(step, { minLength: 1, maxLength: 30, size: 'max' }).map(printable);
+      const property = fc.asyncProperty(fc.boolean(), log, (withAuth, steps) =>
+        replay(level, withAuth, steps),
+      );
+      const outcome = await fc.check(property, { seed: seed + level, numRuns });
+      t.notOk(
+        outcome.failed,
+        outcome.failed
+          ? `${fc.defaultReportMessage(outcome)}\n${inspect(outcome.errorInstance)}`
+          : `${numRuns} logs`,
+      );
+    },
+  );
