@@ -4,6 +4,7 @@
  * once. The same holds for the jobs of a queue; a job keeps its number wherever it waits or runs.
  */
 import type { PlainEntry, PlainRevision } from '../reference/versions.js';
+import { ODD_QUEUE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
 const ENTRY = /^(kvd\/journal\/[^/]*\/)(\d{16})$/;
@@ -22,7 +23,8 @@ export function judgeNumbers(revisions: readonly PlainRevision[]): void {
   const last = new Map<string, number>();
   const owners = new Map<string, string>();
   const values = new Set<string>();
-  for (const { revision, events } of revisions) {
+  for (const { revision, events: all } of revisions) {
+    const events = all.filter(({ key }) => !key.startsWith(`kvd/queue/${ODD_QUEUE}/`));
     const made = events.flatMap(({ after }) => (after === null ? [] : (numberedBy(after) ?? [])));
     // The jobs of one revision may begin in another order.
     for (const { prefix, number, owner } of made.sort((a, b) => a.number - b.number)) {

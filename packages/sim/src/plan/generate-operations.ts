@@ -93,8 +93,9 @@ function drawData(
   ];
 }
 
-/** Draws `count` tenants that begin while faults strike. The plan must be `guarded`. */
-export function drawTenants(
+/** Draws `count` long-running clients that begin while faults strike. With tenants, the plan must be `guarded`. */
+export function drawWriters(
+  kind: 'tenant' | 'odd-writer',
   random: Random,
   { clients, calmMs, electionTimeoutMs }: Shape,
   count: number,
@@ -104,7 +105,7 @@ export function drawTenants(
     (): Operation => ({
       atMs: random.between(0, calmMs * 0.7),
       client: random.integer(0, clients.length - 1),
-      kind: 'tenant',
+      kind,
       key: 0,
       span: 1,
       valueBytes: 0,

@@ -7,7 +7,7 @@ import { Random, times } from '../run/random.js';
 import { Dice, inOrder } from './dice.js';
 import { drawFaults, drawWeather } from './generate-faults.js';
 import { withMembers } from './generate-members.js';
-import { drawOperations, drawTenants } from './generate-operations.js';
+import { drawOperations, drawWriters } from './generate-operations.js';
 import type { Fault, Plan, Shape } from './plan.js';
 
 /** With the time of grace after it, every run lasts at least thirty virtual seconds (World). */
@@ -20,6 +20,8 @@ const SLOW_MOTION = 24;
 export const SLOWNESS = [60, 240] as const;
 /** One run in this many has tokens with quotas. */
 const WITH_TENANTS = 5;
+/** One run in this many has malformed values under reserved keys. */
+const WITH_ODD_WRITERS = 9;
 
 /** With `replicas` null, the seed decides. */
 export function randomPlan(seed: number, replicas: number | null): Plan {
@@ -36,14 +38,20 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
   const plan = { ...drawn, operations: drawOperations(random, drawn, drawn.faults) };
   return seed % SLOW_MOTION === SLOW_MOTION - 1
     ? inSlowMotion(plan, random.pick(SLOWNESS))
-    : withTenants(plan);
+    : withOddWriters(withTenants(plan));
+}
+
+function withOddWriters(plan: Plan): Plan {
+  if (plan.seed % WITH_ODD_WRITERS !== 0) return plan;
+  const writers = drawWriters('odd-writer', new Random(plan.seed, 'odd writers'), plan, 2);
+  return { ...plan, operations: inOrder([...plan.operations, ...writers]) };
 }
 
 /** In some runs, tokens with quotas write beside the other clients. */
 function withTenants(plan: Plan): Plan {
   if (plan.seed % WITH_TENANTS !== 0) return plan;
   const random = new Random(plan.seed, 'tenants');
-  const tenants = drawTenants(random, plan, random.integer(1, 3));
+  const tenants = drawWriters('tenant', random, plan, random.integer(1, 3));
   return { ...plan, guarded: true, operations: inOrder([...plan.operations, ...tenants]) };
 }
 

@@ -192,6 +192,7 @@ export type OperationKind =
   | 'hold'
   | 'watch'
   | 'rights'
+  | 'odd-writer'
   | 'tenant';
 
 export interface Operation {

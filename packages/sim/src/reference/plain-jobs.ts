@@ -3,7 +3,7 @@
  * and nothing to forget.
  */
 import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
-import { type PlainEntry, type PlainEvent, recordIn, type Versions } from './versions.js';
+import { type PlainEntry, type PlainEvent, recordIn, type Versions, whole } from './versions.js';
 import { digits, putEntry } from './plain-txn.js';
 
 export interface PlainMoment {
@@ -74,7 +74,7 @@ export class PlainQueues {
     const { wallMs } = this.moment;
     for (const key of this.keys(`${queue}later/`)) {
       const [, time, order = ''] = /later\/(\d{16})-(.*)$/.exec(key) ?? [];
-      if (Number(time) > wallMs) continue;
+      if (time === undefined || Number(time) > wallMs) continue;
       const id = this.get(key)?.value ?? '';
       this.delete(key);
       this.put(`${queue}ready/${order}`, id);
@@ -99,7 +99,7 @@ export class PlainQueues {
       if ((this.get(`${queue}worker/${name}`)?.lease ?? 0) !== 0) continue;
       const lost = this.running(queue).filter(({ worker }) => worker === name);
       const mark = this.isStrict ? this.get(`${queue}started/${name}`) : null;
-      const started = lost.filter(({ claim }) => mark === null || claim <= Number(mark.value));
+      const started = lost.filter(({ claim }) => mark === null || claim <= whole(Number(mark.value)));
       for (const job of lost) {
         const attempt = this.triesOf(queue, job.id) + 1;
         const isStarted = started.includes(job);
@@ -117,8 +117,8 @@ export class PlainQueues {
     const attempts = Number(
       /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
     );
-    const count = Number(before['count'] ?? 0) + 1;
-    const excused = wasAlone ? 0 : Number(before['excused'] ?? 0) + 1;
+    const count = whole(before['count']) + 1;
+    const excused = wasAlone ? 0 : whole(before['excused']) + 1;
     const attemptsLeft = attempts - attempt;
     const isIsolated = wasAlone ? count > 1 && attemptsLeft > 0 : count > 1 || attemptsLeft <= 1;
     this.put(
@@ -128,7 +128,7 @@ export class PlainQueues {
   }
 
   private triesOf(queue: string, id: string): number {
-    return Number(this.get(`${queue}tries/${id}`)?.value ?? 0);
+    return whole(Number(this.get(`${queue}tries/${id}`)?.value));
   }
 
   private isIsolated(queue: string, id: string): boolean {
@@ -139,13 +139,17 @@ export class PlainQueues {
   private deal(queue: string): void {
     if (this.get(`${queue}paused`) !== null) return;
     const { clusterMs, wallMs } = this.moment;
-    const limit = this.get(`${queue}limit`);
-    const { jobs = Number.POSITIVE_INFINITY, perMs = 0 } = recordIn(limit?.value) as Record<string, number>;
-    const begun = JSON.parse(this.get(`${queue}begun`)?.value ?? '[]') as [number, number][];
+    const limit = recordIn(this.get(`${queue}limit`)?.value);
+    const perMs = whole(limit['perMs']);
+    const hasLimit = perMs > 0 && whole(limit['jobs']) > 0;
+    const jobs = hasLimit ? whole(limit['jobs']) : Number.POSITIVE_INFINITY;
+    const begun = Object.values(recordIn(this.get(`${queue}begun`)?.value)).filter(
+      (mark): mark is [number, number] => Array.isArray(mark) && mark.length === 2,
+    );
     const marks = begun.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
     const most = marks.reduce((left, [, count]) => left - count, jobs);
     let given = 0;
-    for (const place of this.keys(`${queue}ready/`)) {
+    for (const place of this.keys(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
       const running = this.running(queue);
       const [free] = this.keys(`${queue}worker/`)
         .map((key) => key.slice(`${queue}worker/`.length))
@@ -164,7 +168,7 @@ export class PlainQueues {
       this.put(`${queue}running/${id}`, JSON.stringify({ ...own, startMs: wallMs }));
       given += 1;
     }
-    if (limit === null || given === 0) return;
+    if (!hasLimit || given === 0) return;
     const last = marks.at(-1);
     const grain = perMs / 16;
     if (last !== undefined && Math.floor(last[0] / grain) === Math.floor(clusterMs / grain))
@@ -176,20 +180,22 @@ export class PlainQueues {
   private roomOf(queue: string, worker: string): number {
     const { lease = 0, value = '' } = this.get(`${queue}worker/${worker}`) ?? {};
     const isOffline = this.isStrict && this.get(`${queue}offline/${worker}`) !== null;
-    return lease === 0 || isOffline ? 0 : Number(recordIn(value)['room'] ?? 0);
+    return lease === 0 || isOffline ? 0 : whole(recordIn(value)['room']);
   }
 
   private running(queue: string) {
-    return this.keys(`${queue}running/`).map((key) => {
-      const { worker, place, order = digits(Number(place)) } = recordIn(this.get(key)?.value);
-      const claim = this.get(key)?.modRevision ?? 0;
-      return {
-        id: key.slice(`${queue}running/`.length),
-        claim,
-        worker: String(worker),
-        order: String(order),
-      };
-    });
+    return this.keys(`${queue}running/`)
+      .filter((key) => typeof recordIn(this.get(key)?.value)['worker'] === 'string')
+      .map((key) => {
+        const { worker, place, order = digits(Number(place)) } = recordIn(this.get(key)?.value);
+        const claim = this.get(key)?.modRevision ?? 0;
+        return {
+          id: key.slice(`${queue}running/`.length),
+          claim,
+          worker: String(worker),
+          order: String(order),
+        };
+      });
   }
 
   private names(prefix: string): readonly string[] {

@@ -1,6 +1,6 @@
 /** What a schedule does at one of its times, as JOBS.md has it. */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
-import { recordIn, type Versions } from './versions.js';
+import { recordIn, type Versions, whole } from './versions.js';
 
 /** The put of the schedule's next time, and the job if it adds one. `skipped`: why it may not. */
 export function scheduleOperations(
@@ -12,7 +12,8 @@ export function scheduleOperations(
   const prefix = `kvd/queue/${queue}/`;
   const key = `${prefix}schedule/${id}`;
   const record = recordIn(versions.get(key)?.value);
-  if (versions.get(key) === null || (record['nextMs'] ?? 0) !== atMs || atMs > wallMs) return [];
+  const isSchedule = whole(record['everyMs']) > 0 || typeof record['cron'] === 'string';
+  if (!isSchedule || whole(record['nextMs']) !== atMs || atMs > wallMs) return [];
   const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');
   const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
   const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;

@@ -12,7 +12,14 @@ import {
   type TxnOperationResult,
   type WatchRequest,
 } from '@kvd/protocol';
-import { type PlainEntry, type PlainEvent, type PlainRange, recordIn, type Versions } from './versions.js';
+import {
+  type PlainEntry,
+  type PlainEvent,
+  type PlainRange,
+  recordIn,
+  type Versions,
+  whole,
+} from './versions.js';
 
 export interface PlainTxn {
   readonly succeeded: boolean;
@@ -232,7 +239,7 @@ function moveJob(
       id,
     );
   } else if (to === 'delayed') {
-    set(`tries/${id}`, String(Number(versions.get(`${prefix}tries/${id}`)?.value ?? 0) + 1));
+    set(`tries/${id}`, String(whole(Number(versions.get(`${prefix}tries/${id}`)?.value)) + 1));
     set(`error/${id}`, json);
     set(delayMs === 0 ? `ready/${order}` : `later/${digits(call.wallMs + delayMs)}-${order}`, id);
   } else if (to === 'failed')

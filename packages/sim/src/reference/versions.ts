@@ -14,9 +14,19 @@ export interface PlainEntry {
   readonly lease: number;
 }
 
-/** The fields of the JSON in a value. */
+/** The fields of the JSON in a value. None if it holds anything else. */
 export function recordIn(value: string | undefined): Readonly<Record<string, unknown>> {
-  return value === undefined || value === '' ? {} : (JSON.parse(value) as Readonly<Record<string, unknown>>);
+  try {
+    const json: unknown = JSON.parse(value ?? '{}');
+    return typeof json === 'object' && json !== null ? (json as Readonly<Record<string, unknown>>) : {};
+  } catch {
+    return {};
+  }
+}
+
+/** A whole number from 0. Anything else counts as 0. */
+export function whole(field: unknown): number {
+  return typeof field === 'number' && Number.isSafeInteger(field) && field > 0 ? field : 0;
 }
 
 /** A change of one key. `after` is null when the key was deleted. */

@@ -1,7 +1,7 @@
 /** Scenarios of clocks that jump, clients that try again, and roles that are killed. */
 import { inSlowMotion, SLOWNESS } from '../plan/generate.js';
 import { lateFollower } from '../plan/generate-faults.js';
-import { drawTenants } from '../plan/generate-operations.js';
+import { drawWriters } from '../plan/generate-operations.js';
 import type { Fault } from '../plan/plan.js';
 import { Random, times } from '../run/random.js';
 import { clientsWith, crashes, type Draw, firstThree, often, type Scenario, together } from './scenario.js';
@@ -85,7 +85,19 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       guarded: true,
       alpha: 2,
       snapshotSlots: 4,
-      operations: drawTenants(new Random(plan.seed, 'tenants'), plan, 6),
+      operations: drawWriters('tenant', new Random(plan.seed, 'tenants'), plan, 6),
+    }),
+    faults: together(firstThree(crashes('some', 'send')), oneComesLate),
+  },
+  {
+    name: 'odd-values',
+    title:
+      'malformed, deep and large values under reserved keys, with restarts and snapshots: apply is total',
+    data: 1,
+    shape: (plan) => ({
+      alpha: 2,
+      snapshotSlots: 4,
+      operations: drawWriters('odd-writer', new Random(plan.seed, 'odd writers'), plan, 6),
     }),
     faults: together(firstThree(crashes('some', 'send')), oneComesLate),
   },

@@ -47,4 +47,7 @@ export function guardedBy(lock: string): string {
   return `guarded-${lock}`;
 }
 
+/** The queue whose keys are written by hand (odd-writer.ts). */
+export const ODD_QUEUE = 'odd';
+
 export const EVERYTHING_THERE_IS = { from: '', to: '' } as const;

@@ -7,6 +7,7 @@ import type { Caller } from './caller.js';
 import { DATA } from './data.js';
 import { hold } from './holder.js';
 import { bytes, bytesOf, keyAt } from './keys.js';
+import { performOddWriter } from './odd-writer.js';
 import { PAST } from './past.js';
 import { keyed, mutateOnce, recorded, scanOf, type Task } from './requests.js';
 import { performRights } from './rights.js';
@@ -49,6 +50,7 @@ const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
   hold,
   rights: performRights,
   tenant: performTenant,
+  'odd-writer': performOddWriter,
   // Watchers are not part of the clients (watcher.ts).
   watch: ({ done }) => done(),
   ...DATA,

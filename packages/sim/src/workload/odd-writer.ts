@@ -1,0 +1,100 @@
+/**
+ * A client that writes what no client of kvd would: malformed, deep, large and wrongly typed values under reserved keys,
+ * and as the data, results and errors of jobs. It has a queue of its own, in which it also runs jobs, so that the state
+ * reads what it has written. For the reference, a field that is not what belongs there is absent.
+ */
+import { op, QUEUE_RECORD_BYTES_MAX, type TxnOperation } from '@kvd/protocol';
+import { type Random, times } from '../run/random.js';
+import { bytes, ODD_QUEUE } from './keys.js';
+import { mutateOnce, resultOf, type Task } from './requests.js';
+import { always } from './transactions.js';
+
+const PREFIX = `kvd/queue/${ODD_QUEUE}/`;
+const REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
+const READ_REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
+const FIELDS = ['room', 'jobs', 'perMs', 'everyMs', 'cron', 'nextMs', 'worker', 'place', 'count', 'keepMs'];
+
+const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth);
+const WRONG_TYPES = ['[]', '{"toString":1}', '-1', '0.5', '1e21', 'true', nested(1_101)];
+const MALFORMED = [
+  '',
+  '{',
+  '{"room":1',
+  '\xff\0',
+  'null',
+  '"text"',
+  '[[1]]',
+  nested(8_000),
+  '['.repeat(9_000),
+];
+const LARGE = `"${'x'.repeat(QUEUE_RECORD_BYTES_MAX)}"`;
+
+export function performOddWriter({ caller, random, ttlMs = 0, done }: Task): void {
+  // This takes long, so the client begins its next operation now.
+  done();
+  mutateOnce(
+    caller,
+    (origin) => ({ type: 'lease-grant', origin, ttlMs }),
+    (_, response) => {
+      const lease = resultOf(response, 'lease')?.lease;
+      if (lease !== undefined) step(lease, random.integer(10, 25));
+    },
+  );
+
+  function step(lease: number, left: number): void {
+    if (caller.isRetired) return;
+    if (left === 0) return list();
+    const parts = always(drawOperation(random, lease));
+    const next = (): void => caller.clock.after(random.between(0, ttlMs / 20), () => step(lease, left - 1));
+    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, REFUSALS);
+  }
+
+  /** Any answer will do that can be encoded and decoded. */
+  function list(): void {
+    const read = {
+      type: 'jobs',
+      timeoutMs: caller.plan.attemptMs,
+      consistency: 'stale',
+      queue: ODD_QUEUE,
+    } as const;
+    for (const of of ['waiting', 'delayed', 'running', 'failed', 'done'] as const)
+      caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, READ_REFUSALS);
+  }
+}
+
+function drawValue(random: Random): string {
+  if (random.chance(0.5)) return random.pick(MALFORMED);
+  const fields = random.sample(FIELDS, 4).map((field) => `"${field}":${random.pick(WRONG_TYPES)}`);
+  return `{${fields.join()}}`;
+}
+
+function drawOperation(random: Random, lease: number): TxnOperation {
+  const id = random.pick(times(3, (i) => `job-${i}`));
+  const worker = lease.toString(16);
+  const small = drawValue(random);
+  const value = bytes(random.chance(0.1) ? LARGE : small);
+  // The lease removes them again, so that the run becomes quiet.
+  const put = (key: string, content: string | Uint8Array) => op.put(bytes(key), content, { lease });
+  const inQueue = (...keys: readonly string[]): string => PREFIX + random.pick(keys);
+  const to = random.pick(['done', 'failed', 'delayed', 'waiting']);
+  const operations: readonly TxnOperation[] = [
+    put(`${PREFIX}worker/${worker}`, '{"room":2}'),
+    put(`${PREFIX}worker/${worker}`, `{"room":1,"more":${nested(8_000)}}`),
+    { ...op.enqueue(ODD_QUEUE, null, { id }), data: value },
+    { ...op.enqueue(ODD_QUEUE, null, { delayMs: 100 }), data: value },
+    { ...op.moveJob(ODD_QUEUE, id, to), value },
+    put(
+      inQueue('limit', 'begun', 'schedule/s', 'scheduled/t', 'ready/x', 'later/1-2', 'unknown/\xff'),
+      value,
+    ),
+    put(inQueue('running/none', 'failed/none', 'done/none', 'step/none/x'), value),
+    put(inQueue(`tries/${id}`, `crashes/${id}`, `error/${id}`, `notes/${id}`, `job/${id}`), bytes(small)),
+    put(inQueue(`worker/${worker}`, `started/${worker}`), bytes(small)),
+    put(`${PREFIX}schedule/t`, `{"everyMs":700,"nextMs":"soon","attempts":[],"more":${nested(1_101)}}`),
+    put(
+      `kvd/${random.pick(['lock', 'election', 'semaphore', 'group', 'journal', 'object'])}/odd/\xff`,
+      value,
+    ),
+  ];
+  return random.pick(operations);
+}
