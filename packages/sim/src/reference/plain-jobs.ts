@@ -120,7 +120,7 @@ export class PlainQueues {
     const count = whole(before['count']) + 1;
     const excused = wasAlone ? 0 : whole(before['excused']) + 1;
     const attemptsLeft = attempts - attempt;
-    const isIsolated = wasAlone ? count > 1 && attemptsLeft > 0 : count > 1 || attemptsLeft <= 1;
+    const isIsolated = (count > 1 || attemptsLeft <= 1) && (attemptsLeft > 0 || !wasAlone);
     this.put(
       `${queue}crashes/${id}`,
       JSON.stringify({ count, excused, isolatedAttempt: isIsolated ? attempt + 1 : 0 }),

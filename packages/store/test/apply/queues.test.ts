@@ -3,6 +3,7 @@ import {
   CLIENT_FRAME_BYTES_MAX,
   type Command,
   countedAttempt,
+  isIsolated,
   encodeAs,
   JOB_DATA_BYTES_MAX,
   JOB_STEPS_MAX,
@@ -147,6 +148,17 @@ test('jobs that crashed together run alone, and only the one that crashes alone 
     await commit(op.moveJob('q', 'good', 'done'), op.enqueue('q', 0, { id: 'latest' }));
     t.same(worker.ids(), ['later', 'latest']);
   }
+});
+
+test('after a crash the last attempt runs alone, also if the worker had no other job', async (t) => {
+  const { commit, job, addWorker } = await start();
+  await commit(op.enqueue('q', 0, { id: 'a', attempts: 2 }));
+  const first = await addWorker('first', 10);
+  await first.startAll();
+  await first.crash();
+  await commit(op.enqueue('q', 0, { id: 'b' }));
+  t.same((await addWorker('second', 10)).ids(), ['a']);
+  t.ok(isIsolated(job('a')), 'a job of another queue in the same process may have caused the crash');
 });
 
 test('a worker gets the steps of its job where 0.4.0 has them, and they go with the job', async (t) => {

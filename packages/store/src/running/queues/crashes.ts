@@ -30,6 +30,7 @@ export function afterCrash(
     const excused = (before?.excused ?? 0) + 1;
     return { count, excused, isolatedAttempt: isRepeated || next >= attempts ? next : 0 };
   }
-  // The job was alone, so it is the likely cause of the earlier losses, too.
-  return { count, excused: 0, isolatedAttempt: isRepeated && next <= attempts ? next : 0 };
+  // The job was alone, so it is the likely cause of the earlier losses, too. But its process may also serve other queues.
+  const isIsolated = next === attempts || (isRepeated && next < attempts);
+  return { count, excused: 0, isolatedAttempt: isIsolated ? next : 0 };
 }
