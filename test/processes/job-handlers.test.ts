@@ -214,6 +214,31 @@ t.test('steps that a worker of 0.4.0 left in the notes survive new steps and pro
   await worker.close();
 });
 
+t.test('every attempt gets exactly the stored result of a step', async (t) => {
+  const results: unknown[] = [];
+  await runJob(async (job) => {
+    results.push(await job.step('round', () => Math.round(-0.2)));
+    if (job.attempt === 1) down();
+  });
+  t.ok(results.length === 2 && results.every((result) => Object.is(result, -0)));
+});
+
+t.test('notes of any depth do not stop the worker, and are kept as they were written', async (t) => {
+  const queue = kv.queue('deep-notes');
+  const key = 'kvd/queue/deep-notes/notes/a';
+  const deep = '['.repeat(20_000) + ']'.repeat(20_000);
+  const steps = `"steps":{"deep":${deep},"long":12345678901234567890}`;
+  await queue.add(null, { id: 'a' });
+  await kv.put(key, `{"progress":${deep},${steps}}`);
+  const worker = queue.work(async (job) => {
+    await job.step('long', down);
+    await job.setProgress(1);
+    return (await kv.get(key))?.text() === `{"progress":1,${steps}}`;
+  });
+  t.teardown(() => worker.close());
+  t.equal(await queue.result('a', { timeoutMs: 20_000 }), true);
+});
+
 t.test('release({ delayMs }) delays the job without using an attempt, awaited or not', async (t) => {
   const queue = kv.queue('released');
   const attempts: number[] = [];
@@ -290,6 +315,17 @@ t.test('a handler or onFailed may await close(), and its job ends as usual', asy
       onFailed: async () => resolve(await failing.close()),
     });
   });
+});
+
+t.test('a step may await close(), too', async (t) => {
+  const queue = kv.queue('closing-step');
+  await queue.add(null, { id: 'a' });
+  const worker: Worker = queue.work(async (job) => {
+    await job.step('stop', () => worker.close());
+    return 'closed';
+  });
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  t.equal(await queue.result('a', { timeoutMs: 20_000 }), 'closed');
 });
 
 t.test('close() that a handler only starts waits for that handler', async (t) => {

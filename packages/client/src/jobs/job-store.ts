@@ -5,26 +5,30 @@
  * From cluster version 7 on, each step is a key of its own. Below it, all steps are in the key `notes/ID`, with the progress.
  */
 import {
+  ifWhole,
   JOB_STEPS_MAX,
+  joinJsonMembers,
+  jsonMembers,
   KvdError,
+  parseRecordJson,
   type QueueKeys,
   STRICT_QUEUES_LEVEL,
   type TxnOperation,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { op } from '../txn.js';
-import { recordIn } from './job-view.js';
+import { membersIn } from './job-view.js';
 import type { Operations } from './operations.js';
 import { persist, PRESENT } from './persist.js';
 
 /** The notes as a replica delivers them with a job. */
-export interface Notes {
-  readonly progress?: unknown;
+interface Notes {
+  readonly progress: string | undefined;
   /** The steps in `notes/ID`, and those with keys of their own unless `stepsOmitted` is set. */
-  readonly steps?: Readonly<Record<string, unknown>>;
+  readonly steps: StepResults;
   /** How many steps have keys of their own. */
-  readonly storedSteps?: number;
-  readonly stepsOmitted?: boolean;
+  readonly storedSteps: number;
+  readonly stepsOmitted: boolean;
 }
 
 export interface JobStoreContext {
@@ -42,6 +46,7 @@ export class JobStore {
   /** The number of writes that have not ended. */
   pendingWrites = 0;
   private lastWrite: Promise<unknown> = Promise.resolve();
+  private readonly notes: Notes;
   private stepKeys: number;
   private earlierSteps: Promise<StepResults> | undefined;
   /** The steps in `notes/ID`. Undefined: not read yet. */
@@ -54,11 +59,12 @@ export class JobStore {
   constructor(
     private readonly context: JobStoreContext,
     private readonly id: string,
-    private readonly notes: Notes,
+    notes: Uint8Array,
     private readonly commit: (operations: readonly TxnOperation[]) => Promise<unknown>,
   ) {
-    this.stepKeys = notes.storedSteps ?? 0;
-    this.storedProgress = JSON.stringify(notes.progress);
+    this.notes = parseNotes(notes);
+    this.stepKeys = this.notes.storedSteps;
+    this.storedProgress = this.notes.progress;
   }
 
   /** Is there no room for another step? */
@@ -70,7 +76,7 @@ export class JobStore {
   loadSteps(): Promise<StepResults> {
     this.earlierSteps ??= this.notes.stepsOmitted
       ? persist(() => this.scanSteps(), this.context.shift.signal)
-      : Promise.resolve(stepsIn(this.notes));
+      : Promise.resolve(this.notes.steps);
     return this.earlierSteps;
   }
 
@@ -138,12 +144,9 @@ export class JobStore {
   private async writeNotes(progress: string | undefined, newSteps: StepResults): Promise<void> {
     const { keys } = this.context;
     const steps = new Map([...(await this.loadInlineSteps()), ...newSteps]);
-    const members = [...steps].map(([name, result]) => `${JSON.stringify(name)}:${result}`);
-    const fields = [
-      ...(progress === undefined ? [] : [`"progress":${progress}`]),
-      ...(steps.size === 0 ? [] : [`"steps":{${members.join()}}`]),
-    ];
-    const value = checkSize('the progress and the steps stored with it take', `{${fields.join()}}`);
+    const fields = { progress, steps: steps.size === 0 ? undefined : joinJsonMembers(steps) };
+    const json = joinJsonMembers(Object.entries(fields));
+    const value = checkSize('the progress and the steps stored with it take', json);
     await this.commit([op.put(keys.of('notes', this.id), value)]);
     this.inlineSteps = steps;
     this.storedProgress = progress;
@@ -151,18 +154,19 @@ export class JobStore {
 
   private async readInlineSteps(): Promise<StepResults> {
     // Without step keys, the replica has delivered `notes/ID` as it is.
-    if (!this.notes.storedSteps) return stepsIn(this.notes);
+    if (this.notes.storedSteps === 0) return this.notes.steps;
     const { kv, keys } = this.context;
     const entry = await kv.get(keys.of('notes', this.id), PRESENT);
-    return entry === undefined ? new Map() : stepsIn(recordIn<Notes>(entry));
+    return entry === undefined ? new Map() : parseNotes(entry.value).steps;
   }
 
   private async scanSteps(): Promise<StepResults> {
     const { kv, keys } = this.context;
     const steps = new Map(await this.readInlineSteps());
     for await (const entry of kv.scan({ ...PRESENT, prefix: keys.steps(this.id) })) {
-      const { name, result = null } = recordIn<{ name: string; result?: unknown }>(entry);
-      steps.set(name, JSON.stringify(result));
+      const step = membersIn(entry);
+      const name = parseRecordJson(step.get('name') ?? '');
+      if (typeof name === 'string') steps.set(name, step.get('result') ?? 'null');
     }
     return steps;
   }
@@ -172,8 +176,15 @@ export function tooManySteps(): KvdError {
   return new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
 }
 
-function stepsIn({ steps }: Notes): StepResults {
-  return new Map(Object.entries(steps ?? {}).map(([name, result]) => [name, JSON.stringify(result)]));
+/** Never throws. Values keep their text: serializing them again would round long numbers, and fail on deep ones. */
+function parseNotes(value: Uint8Array): Notes {
+  const members = jsonMembers(Buffer.from(value).toString());
+  return {
+    progress: members.get('progress'),
+    steps: jsonMembers(members.get('steps') ?? ''),
+    storedSteps: Number(ifWhole(members.get('storedSteps')) ?? 0),
+    stepsOmitted: members.get('stepsOmitted') === 'true',
+  };
 }
 
 function checkSize(subject: string, value: string): string {

@@ -17,11 +17,12 @@ import {
   type TxnOperation,
   writeJson,
 } from '@kvd/protocol';
+import { runNamedTask } from '../awaiters.js';
 import { bad } from '../checks.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersion } from './cluster-version.js';
-import { JobStore, type Notes } from './job-store.js';
+import { JobStore } from './job-store.js';
 import type { Jsonified, StepResult } from './jsonified.js';
 import { type GivenJob, movesOf } from './old-clusters.js';
 import { commit, type Operations } from './operations.js';
@@ -77,12 +78,13 @@ export class Job<Data = unknown> {
     private readonly employer: Employer,
     private readonly given: GivenJob,
     private readonly record: JobRecord,
-    notes: Notes,
+    /** The name under which the worker runs the handler (awaiters.ts). */
+    private readonly taskName: string,
   ) {
     this.id = given.id;
     this.data = record.data as Jsonified<Data>;
     this.attempt = given.attempt;
-    this.store = new JobStore(employer, given.id, notes, (operations) =>
+    this.store = new JobStore(employer, given.id, given.notes, (operations) =>
       persist(() => this.change(operations), employer.shift.signal),
     );
   }
@@ -117,7 +119,8 @@ export class Job<Data = unknown> {
         this.stop(error);
       },
     });
-    const result = this.steps.run(name, task);
+    // A stack trace ends at a promise with two listeners, so the function needs the name of the task again.
+    const result = this.steps.run(name, () => runNamedTask(this.taskName, task));
     // A handler that has started several steps may never await those after the first that fails.
     result.catch(() => undefined);
     return result as Promise<StepResult<Awaited<T>>>;

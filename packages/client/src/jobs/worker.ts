@@ -24,7 +24,6 @@ import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
 import type { ClusterVersion } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
-import type { Notes } from './job-store.js';
 import { recordIn } from './job-view.js';
 import { type Employer, Job } from './job.js';
 import { type GivenJob, takeBackJobs, takeJobs } from './old-clusters.js';
@@ -293,11 +292,11 @@ export class Worker<Data = unknown> {
   private async doJob(employer: Employer, told: GivenJob, task: Task<Data>): Promise<void> {
     const given = told.record.length > 0 ? told : await this.whole(told, employer.shift);
     if (given === undefined || employer.shift.signal.aborted) return;
-    const { record, notes, problem } = readJob(
+    const { record, problem } = readJob(
       given,
       this.expired?.ids.has(given.id) ? this.expired.reason : undefined,
     );
-    const job = new Job<Data>(employer, given, record, notes);
+    const job = new Job<Data>(employer, given, record, task.name);
     this.jobs.set(job, given.claim);
     task.job = job;
     try {
@@ -373,23 +372,22 @@ function readJob(
   cause: KvdError | undefined,
 ): {
   readonly record: JobRecord;
-  readonly notes: Notes;
   readonly problem?: unknown;
 } {
   try {
     const key = `job '${given.id}'`;
     const record = recordIn<JobRecord>({ key, value: given.record });
-    const notes = given.notes.length === 0 ? {} : recordIn<Notes>({ key, value: given.notes });
+    // Without its notes, a job would repeat the steps that it has done.
+    if (given.notes.length > 0) recordIn({ key, value: given.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);
     return {
       record,
-      notes,
       ...(countedAttempt(given) > record.attempts && {
         problem: new Error(LAST_WORKER_GONE, cause && { cause }),
       }),
     };
   } catch (problem) {
-    return { record: { data: null, attempts: 0, backoffMs: 0 }, notes: {}, problem };
+    return { record: { data: null, attempts: 0, backoffMs: 0 }, problem };
   }
 }
