@@ -1,4 +1,5 @@
 /** Tokens and rights on a cluster of real processes, one of them a witness: over the client, HTTP and kvctl. */
+import { on } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { connect, type KvdClient, op } from '@kvd/client';
@@ -221,6 +222,62 @@ t.test('a token with a rate waits for its turn', async (t) => {
   const kv = await client(slow);
   await Promise.all(Array.from({ length: 12 }, (_, n) => kv.put(`s/${n}`, 'x')));
   t.equal(await status(1, '/v1/kv/s/1', admin), 200, 'others do not wait, and the client did by itself');
+});
+
+/** Resolves with the next warning of the process that matches. */
+async function warning(pattern: RegExp): Promise<void> {
+  for await (const [{ message }] of on(process, 'warning')) if (pattern.test(message)) return;
+}
+
+t.test('jobs end, and run once, when their token has no quota left', async (t) => {
+  const permissions = ['--write', 'kvd/queue/full/', '--max-bytes', '2kB'];
+  const token = await secretOf(['token', 'create', 'full', ...permissions], admin);
+  const follower = (await cluster.leader()) === 1 ? 2 : 1;
+  const kv = await client(token, follower);
+  const queue = kv.queue('full');
+  const large = 'x'.repeat(5_000);
+
+  const adds = await Promise.allSettled([queue.add(large), queue.add(null, { id: 'http', attempts: 1 })]);
+  t.match(adds, [{ status: 'rejected' }, { status: 'fulfilled' }], 'one refused job does not refuse another');
+  const taken = await ask(follower, '/v1/queues/full/take', token, 'POST');
+  const { claim } = (await taken.json()) as { claim: string };
+  const failed = await fetch(`http://${cluster.address(follower)}/v1/queues/full/http/fail?claim=${claim}`, {
+    method: 'POST',
+    headers: { authorization: `Bearer ${token}` },
+    body: large,
+  });
+  t.match(await failed.json(), { state: 'failed' }, 'over HTTP, the error is cut');
+  await queue.drop('http');
+
+  for (const id of ['result', 'steps']) await queue.add(null, { id });
+  const runs: string[] = [];
+  const unkept = warning(/result is not kept: quota exceeded/);
+  const worker = queue.work(
+    async (job) => {
+      runs.push(job.id);
+      if (job.id === 'result') return large;
+      await job.step('fits', () => 'x'.repeat(3_400));
+      return job.step('charge', () => large);
+    },
+    { onFailed: () => undefined },
+  );
+  await unkept;
+  await t.rejects(queue.result('steps'), { message: /step 'charge' cannot be stored.*quota exceeded/ });
+  t.same(runs, ['result', 'steps']);
+  await worker.close();
+
+  const waits = warning(/worker of queue 'full' waits for quota/);
+  const late = queue.work(() => 'done');
+  await waits;
+  await queue.drop('steps');
+  t.equal(await queue.result((await queue.add(null)).id), 'done', 'a worker goes on when there is space');
+  await late.close();
+
+  const stopped = warning(/worker of queue 'other' has stopped/);
+  const refused = kv.queue('other').work(() => undefined);
+  await stopped;
+  t.match(refused.signal.reason, { code: 'KVD_FORBIDDEN' });
+  await kvctl(['token', 'revoke', 'full'], admin);
 });
 
 t.test('a quota holds at every replica and door, and is shown beside the use', async (t) => {

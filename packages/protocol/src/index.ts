@@ -73,6 +73,7 @@ export {
   write,
   newKey,
 } from './rights/need.js';
+export * from './rights/job-quota.js';
 export * from './rights/quotas.js';
 export * from './rights/tokens.js';
 export * from './rights/refusal.js';

@@ -6,6 +6,8 @@ import {
   checkOptionNames,
   dataIn,
   errorReport,
+  failWithinQuota,
+  isQuotaError,
   JOB_DATA_BYTES_MAX,
   JOB_DELAY_MS_MAX,
   type JobRecord,
@@ -106,7 +108,8 @@ export class Job<Data = unknown> {
    * give other systems `job.id` and the name of the step.
    *
    * @throws KvdError KVD_LOCK_LOST: the job is no longer this worker's. KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is not
-   *   JSON, or exceeds 1 MiB. The job then fails at once, without further attempts.
+   *   JSON, or exceeds 1 MiB. KVD_FORBIDDEN: it exceeds the token's quota.
+   *   In these three cases the job fails at once, without further attempts.
    */
   step<T>(name: string, task: () => T): Promise<StepResult<Awaited<T>>> {
     if (typeof name !== 'string' || typeof task !== 'function')
@@ -205,7 +208,15 @@ export class Job<Data = unknown> {
     } catch (error) {
       onUnkept(error);
     }
-    await persist(() => this.leave({ to: 'done', value }), this.employer.shift.signal);
+    const { signal } = this.employer.shift;
+    try {
+      await persist(() => this.leave({ to: 'done', value }), signal);
+    } catch (error) {
+      if (value === undefined || !isQuotaError(error)) throw error;
+      // The handler has done its work, and would repeat it in another attempt.
+      await persist(() => this.leave({ to: 'done' }), signal);
+      onUnkept(error);
+    }
   }
 
   /** @internal Notes a failed attempt. Returns true if that was the last one. */
@@ -213,7 +224,7 @@ export class Job<Data = unknown> {
     if (await this.hasLeft()) return false;
     const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
     const leaving = afterFailure(record, countedAttempt(this.given), errorReport(this.fatal ?? error));
-    await persist(() => this.leave(leaving), this.employer.shift.signal);
+    await failWithinQuota(leaving, (how) => persist(() => this.leave(how), this.employer.shift.signal));
     return leaving.to === 'failed';
   }
 

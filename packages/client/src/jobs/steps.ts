@@ -6,7 +6,7 @@
  * Why: the call after an error may be no retry, but the next item of a loop that has caught the error. Without the replay, a later
  *   attempt would make one call fewer before this result, and every following item would get the result of its neighbour.
  */
-import { errorMessage, isError, KvdError, withCause, writeJson } from '@kvd/protocol';
+import { errorMessage, isError, isQuotaError, KvdError, withCause, writeJson } from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';
 import { StepScope } from './step-scope.js';
 
@@ -119,7 +119,8 @@ export class Steps {
     try {
       await this.store.saveSteps(steps);
     } catch (error) {
-      throw error instanceof KvdError && error.code === 'KVD_TOO_LARGE' ? this.cannotStore(id, error) : error;
+      const isTooLarge = error instanceof KvdError && error.code === 'KVD_TOO_LARGE';
+      throw isTooLarge || isQuotaError(error) ? this.cannotStore(id, error) : error;
     }
     for (const [name, json] of steps) this.stored.set(name, json);
     return result;

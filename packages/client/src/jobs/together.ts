@@ -2,7 +2,7 @@
  * Does operations on jobs, all of one turn in one transaction: adds, and ends. Each has a result of its own, and none holds
  * up another.
  */
-import { KvdError, type TxnOperation } from '@kvd/protocol';
+import { isQuotaError, KvdError, type TxnOperation } from '@kvd/protocol';
 import type { OperationDone } from '../txn.js';
 import type { Operations } from './operations.js';
 import { settle } from './persist.js';
@@ -59,7 +59,8 @@ export class Together {
     } catch (error) {
       // One of them is refused, and the others are not.
       const isRefused = error instanceof KvdError && error.outcome === 'not-done' && REFUSALS.has(error.code);
-      if (isRefused && items.length > 1) for (const item of items) void this.commit([item]);
+      if ((isRefused || isQuotaError(error)) && items.length > 1)
+        for (const item of items) void this.commit([item]);
       else for (const { reject } of items) reject(error);
     }
   }

@@ -4,10 +4,12 @@
  * Rule: the cluster gives a worker's jobs to others only when its key is gone, and whatever ends a job names its claim.
  * Why: a worker that was paused, and does not know that its jobs were taken over, can finish none of them.
  */
+import { getEventListeners } from 'node:events';
 import {
   countedAttempt,
   hasValidOptions,
   isIsolated,
+  isQuotaError,
   closeTimeoutOf,
   type JobRecord,
   KvdError,
@@ -66,6 +68,8 @@ export interface Workplace {
 }
 
 const RETRY_MS = 250;
+/** A worker whose token has no quota left for the worker's own keys tries again after this time. */
+const QUOTA_RETRY_MS = 1_000;
 /** A cluster that does not hand out jobs is looked at so often. */
 const LOOK_MS = 100;
 const LOOKS_PER_UPGRADE = 50;
@@ -84,7 +88,10 @@ const BEGINS_ANEW: ReadonlySet<string> = new Set([
 ]);
 
 export class Worker<Data = unknown> {
-  /** Fires when the worker cannot go on, as when its token was revoked. Its reason is the KvdError. */
+  /**
+   * Fires when the worker cannot go on, as when its token was revoked. Its reason is the KvdError. Without
+   * a listener, that is a warning of the process.
+   */
   readonly signal: AbortSignal;
   private readonly failure = new AbortController();
   private readonly closing = new AbortController();
@@ -102,6 +109,7 @@ export class Worker<Data = unknown> {
   /** The jobs that were running when the last lease expired, and why it did. */
   private expired: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
   private hasWarnedOfResult = false;
+  private hasWarnedOfQuota = false;
   private readonly ended: Promise<void>;
 
   /** @internal */
@@ -186,14 +194,34 @@ export class Worker<Data = unknown> {
       } catch (error) {
         // Requests that close() has aborted are no failure.
         if (closed.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
+        if (isQuotaError(error)) {
+          await this.waitForQuota(error);
+          continue;
+        }
         const isOver = !mayPass(error) && !(error instanceof KvdError && BEGINS_ANEW.has(error.code));
         if (isOver) {
-          this.failure.abort(error);
+          this.stopForGood(error);
           return;
         }
         await pause(RETRY_MS, closed);
       }
     }
+  }
+
+  /** The usage falls when results expire or jobs are dropped. */
+  private async waitForQuota(error: unknown): Promise<void> {
+    if (!this.hasWarnedOfQuota)
+      warn(`the worker of queue '${this.place.keys.queue}' waits for quota`, error, 'KVD_FORBIDDEN');
+    this.hasWarnedOfQuota = true;
+    await pause(QUOTA_RETRY_MS, this.closing.signal);
+  }
+
+  private stopForGood(error: unknown): void {
+    if (!this.closing.signal.aborted && getEventListeners(this.signal, 'abort').length === 0) {
+      const code = error instanceof KvdError ? error.code : undefined;
+      warn(`the worker of queue '${this.place.keys.queue}' has stopped`, error, code);
+    }
+    this.failure.abort(error);
   }
 
   private loseAll(reason: KvdError): void {

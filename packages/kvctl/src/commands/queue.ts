@@ -115,7 +115,9 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
         throw new Error(why);
       };
       const worker = client.queue(name).work(handle, { concurrency, ttlMs, onFailed: () => undefined });
-      await anyAborted(stop.signal, worker.signal, enough.signal);
+      // With a listener of its own, the worker leaves it to this command to report its failure.
+      worker.signal.addEventListener('abort', () => enough.abort());
+      await anyAborted(stop.signal, enough.signal);
       await worker.close();
       if (worker.signal.aborted) throw worker.signal.reason;
       return stop.by === null ? EXIT.done : stop.exitCode;

@@ -8,6 +8,7 @@
 import {
   afterFailure,
   countedAttempt,
+  failWithinQuota,
   hasValidOptions,
   jobJson,
   type JobRecord,
@@ -147,7 +148,8 @@ export async function fail(queue: QueueCall): Promise<Answer> {
   const body = (await queue.body()) ?? 'it failed';
   const held = await heldJob(queue);
   const error = typeof body === 'string' ? body : body.text;
-  return end(queue, held, afterFailure(recordOf(held.job), countedAttempt(held.job), error));
+  const failure = afterFailure(recordOf(held.job), countedAttempt(held.job), error);
+  return failWithinQuota(failure, (leaving) => end(queue, held, leaving));
 }
 
 export async function keepAlive(queue: QueueCall): Promise<Answer> {

@@ -1,5 +1,5 @@
 /** How much a token may store and write (RIGHTS.md, "Quotas"). */
-import type { KvdError } from '../errors.js';
+import { KvdError } from '../errors.js';
 import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
 
 const [maxKeys, maxBytes, rateBytes] = [uint('most keys'), uint('most bytes'), uint('bytes a second')];
@@ -31,6 +31,11 @@ export type Used = Decoded<typeof usedCodec>;
 
 /** Begins the message of a refusal. Its code is KVD_FORBIDDEN, because clients of 0.3.0 cannot read a new one. */
 export const QUOTA_EXCEEDED = 'quota exceeded';
+
+/** True if `thrown` is the refusal of a quota. */
+export function isQuotaError(thrown: unknown): boolean {
+  return thrown instanceof KvdError && isOverQuota(thrown);
+}
 
 export function isOverQuota({ code, message }: Pick<KvdError, 'code' | 'message'>): boolean {
   return code === 'KVD_FORBIDDEN' && message.startsWith(QUOTA_EXCEEDED);

@@ -2,7 +2,7 @@
  * The reference's quotas, as SECURITY.md ("Teams") describes them. The product keeps running sums. This model only
  * remembers which token is charged for each key, and adds up the keys whenever it is asked, so no sum can drift.
  */
-import { type Asker, type KeyRange, STRICT_QUEUES_LEVEL, type Used } from '@kvd/protocol';
+import { type Asker, type KeyRange, STRICT_QUEUES_LEVEL, type TxnOperation, type Used } from '@kvd/protocol';
 import type { PlainEntry, PlainEvent, Versions } from './versions.js';
 
 /** The token that wrote a key last, and the range of its permissions that allowed the write. */
@@ -69,6 +69,12 @@ export class PlainQuotas {
       max > 0 && added[unit] > removed[unit] && used[unit] - removed[unit] + added[unit] > max * factor;
     return isOver('keys', writer.quota.maxKeys) || isOver('bytes', writer.quota.maxBytes);
   }
+}
+
+/** No quota refuses a transaction that only moves jobs, with errors and results of at most 512 bytes. */
+export function onlyEndsJobs(operations: readonly TxnOperation[], level: number): boolean {
+  const others = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
+  return level >= STRICT_QUEUES_LEVEL && others.length === 0;
 }
 
 function chargeFor(writer: Asker | null, key: string): Charge | undefined {

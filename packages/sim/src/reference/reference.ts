@@ -33,7 +33,7 @@ import {
 import type { Batch } from '@kvd/replica';
 import { PlainRights } from './plain-rights.js';
 import { PlainQueues } from './plain-jobs.js';
-import { type Charge, PlainQuotas } from './plain-quotas.js';
+import { type Charge, onlyEndsJobs, PlainQuotas } from './plain-quotas.js';
 import { scheduleOperations } from './plain-schedules.js';
 import { type PlainCall, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
 import { type PlainEvent, type PlainRange, Versions } from './versions.js';
@@ -291,7 +291,8 @@ export class Reference {
         const done = plainTxn(versions, command, this.txnCall(caller));
         if (typeof done === 'string') return error(done);
         const { succeeded, events, results, numbers, added } = done;
-        if (this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
+        const isExempt = onlyEndsJobs(succeeded ? command.success : command.failure, this.level);
+        if (!isExempt && this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
         for (const [prefix, last] of numbers) this.numbers.set(prefix, last);
         const revision = this.commit(events, note, caller.writer, added);
         return { type: 'txn', revision, succeeded, results };

@@ -7,6 +7,7 @@ import {
   op,
   QUOTAS_LEVEL,
   type QuotaUpdate,
+  STRICT_QUEUES_LEVEL,
   tokenIdOf,
   type TxnOperation,
   type Used,
@@ -146,6 +147,26 @@ test('a full queue can be worked off', async (t) => {
   const notes = Array.from({ length: 7 }, (_, n) => op.put(`kvd/queue/q/notes/${n}`, 'x'));
   t.ok(isRefused(await cluster.as('app', txn(...notes))), 'workers have a bound, too');
 });
+
+for (const level of [QUOTAS_LEVEL, STRICT_QUEUES_LEVEL]) {
+  test(`far beyond its quota, a token can end a job only from version 7 on (version ${level})`, async (t) => {
+    const cluster = await Cluster.start(level);
+    await cluster.as('root', create('app', ['kvd/queue/q/']));
+    await cluster.as('app', txn(op.enqueue('q', {}, { id: '1' })));
+    const granted = await cluster.as('app', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 9_000 });
+    const lease = granted.type === 'lease' ? granted.lease : 0;
+    await cluster.as('app', txn(op.put('kvd/queue/q/worker/w', '{"room":1}', { lease })));
+    await cluster.as('root', limit('app', { maxBytes: 10 }));
+    const fail = (length: number): TxnOperation =>
+      op.moveJob('q', '1', 'failed', { value: 'x'.repeat(length) });
+    t.ok(isRefused(await cluster.as('app', txn(fail(511)))), 'a long error');
+    t.ok(
+      isRefused(await cluster.as('app', txn(fail(1), op.put('kvd/queue/q/notes/1', '{}')))),
+      'another write',
+    );
+    t.equal(isRefused(await cluster.as('app', txn(fail(510)))), level < STRICT_QUEUES_LEVEL);
+  });
+}
 
 for (const seed of [1, 2]) {
   test(`use and refusals are those of a plain count (seed ${seed})`, async (t) => {

@@ -21,6 +21,7 @@ import {
   KvdError,
   type LeaseId,
   LEVEL,
+  isExemptFromQuota,
   nameOfOwner,
   NO_TOKEN,
   type Origin,
@@ -652,7 +653,10 @@ export class StateModel {
     if (isKept && !this.once.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
-    const refusal = this.overQuota(changes, call) ?? this.tooManySteps(changes, replaced);
+    const isExempt =
+      this.slotLevel >= STRICT_QUEUES_LEVEL &&
+      isExemptFromQuota(succeeded ? command.success : command.failure);
+    const refusal = (isExempt ? null : this.overQuota(changes, call)) ?? this.tooManySteps(changes, replaced);
     if (refusal !== null) return refusal;
     txnCall.numbers.commit(this.clusterMs);
     for (const change of changes)

@@ -1,0 +1,41 @@
+/**
+ * How a job leaves its worker when the token's quota is used up.
+ *
+ * Rule: from cluster version 7 on, a transaction that only moves jobs, each with a short error or result, is exempt from quotas.
+ * Why: a job whose end is refused would run again for ever, and block the jobs behind it.
+ * Why the usage stays bounded: a move leaves at most three small keys for a job that exists, and jobs are not exempt.
+ */
+import type { TxnOperation } from '../operations/operations.js';
+import type { Leaving } from '../queue-changes.js';
+import { isQuotaError } from './quotas.js';
+
+/** The size of an error or a result, as JSON, that a quota never refuses. */
+export const EXEMPT_JOB_VALUE_BYTES_MAX = 512;
+
+export function isExemptFromQuota(operations: readonly TxnOperation[]): boolean {
+  return operations.every(
+    (each) => each.type === 'move-job' && each.value.length <= EXEMPT_JOB_VALUE_BYTES_MAX,
+  );
+}
+
+/** Records a failed attempt. If the quota refuses its error, the start of the error is recorded instead. */
+export async function failWithinQuota<T>(
+  leaving: Leaving,
+  commit: (leaving: Leaving) => Promise<T>,
+): Promise<T> {
+  try {
+    return await commit(leaving);
+  } catch (error) {
+    const { value } = leaving;
+    if (!isQuotaError(error) || typeof value !== 'string') throw error;
+    return commit({ ...leaving, value: truncated(value) });
+  }
+}
+
+function truncated(text: string): string {
+  const encoder = new TextEncoder();
+  const characters = [...text].slice(0, EXEMPT_JOB_VALUE_BYTES_MAX);
+  while (encoder.encode(JSON.stringify(characters.join(''))).length > EXEMPT_JOB_VALUE_BYTES_MAX)
+    characters.pop();
+  return characters.join('');
+}
