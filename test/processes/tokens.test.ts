@@ -255,6 +255,7 @@ t.test('jobs end, and run once, when their token has no quota left', async (t) =
   const worker = queue.work(
     async (job) => {
       runs.push(job.id);
+      await job.setProgress(large);
       if (job.id === 'result') return large;
       await job.step('fits', () => 'x'.repeat(3_400));
       return job.step('charge', () => large);

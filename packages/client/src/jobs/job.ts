@@ -131,19 +131,22 @@ export class Job<Data = unknown> {
 
   /**
    * Says how far the job is, in any JSON. `queue.get(id)` shows it. It need not be awaited: reports that come faster than
-   * they can be stored are coalesced, and one that comes after the job has ended or was lost is ignored.
+   * they can be stored are coalesced, and one that comes after the job has ended or was lost is ignored. One that exceeds
+   * the token's quota is only a warning of the process.
    *
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: it is not JSON, or exceeds 1 MiB. That is also a warning of the
    *   process, and never an unhandled rejection.
    */
   setProgress(progress: unknown): Promise<void> {
     const stored = this.storeProgress(progress, arguments[1]);
-    stored.catch((error: unknown) => {
-      if (!this.hasWarnedOfProgress)
-        warn(`the progress of job '${this.id}' is not stored`, error, 'KVD_BAD_REQUEST');
-      this.hasWarnedOfProgress = true;
-    });
+    stored.catch((error: unknown) => this.warnOfProgress(error));
     return stored;
+  }
+
+  private warnOfProgress(error: unknown): void {
+    if (!this.hasWarnedOfProgress)
+      warn(`the progress of job '${this.id}' is not stored`, error, 'KVD_BAD_REQUEST');
+    this.hasWarnedOfProgress = true;
   }
 
   private async storeProgress(progress: unknown, options: unknown): Promise<void> {
@@ -155,7 +158,8 @@ export class Job<Data = unknown> {
       await this.store.saveProgress(json);
     } catch (error) {
       const isClosed = error instanceof KvdError && error.code === 'KVD_CLOSED';
-      if (!this.isOver && !isClosed) throw error;
+      if (isQuotaError(error)) this.warnOfProgress(error);
+      else if (!this.isOver && !isClosed) throw error;
     }
   }
 

@@ -34,7 +34,7 @@ export async function failWithinQuota<T>(
 
 function truncated(text: string): string {
   const encoder = new TextEncoder();
-  const characters = [...text].slice(0, EXEMPT_JOB_VALUE_BYTES_MAX);
+  const characters = Array.from(text).slice(0, EXEMPT_JOB_VALUE_BYTES_MAX);
   while (encoder.encode(JSON.stringify(characters.join(''))).length > EXEMPT_JOB_VALUE_BYTES_MAX)
     characters.pop();
   return characters.join('');
