@@ -9,7 +9,7 @@ const ATTEMPTS_MAX = 3;
 
 export interface LeaderMove {
   readonly hasMoved: boolean;
-  /** From the replica that leads now. */
+  /** Names the replica that leads now. */
   readonly report: MembersReport;
 }
 
@@ -27,18 +27,17 @@ export async function moveLeader(
 ): Promise<LeaderMove> {
   const { leader: leaderBefore } = await client.ask();
   for (let attempt = 1; ; attempt += 1) {
-    const message = await client.request({ change, plan: false, force: false }).then(
-      (answer) => answer.message,
-      (error: unknown) => {
-        if (error instanceof KvdError && error.outcome === 'unknown') return '';
-        throw error;
-      },
-    );
+    const answer = await client.request({ change, plan: false, force: false }).catch((error: unknown) => {
+      if (error instanceof KvdError && error.outcome === 'unknown') return null;
+      throw error;
+    });
     const report = await client.ask().catch((error: Error) => {
       throw new KvdError('KVD_OUTCOME_UNKNOWN', `it is not known which replica leads now: ${error.message}`);
     });
     const { isDone } = progressOf(change, report, leaderBefore);
-    if (isDone) return { hasMoved: true, report: { ...report, message } };
+    // A leader that has just been elected has not heard from all members yet, so the answer knows them better.
+    if (isDone && answer?.leader === report.leader) return { hasMoved: true, report: answer };
+    if (isDone) return { hasMoved: true, report: { ...report, message: answer?.message ?? '' } };
     if (attempt === ATTEMPTS_MAX || !mayRepeat()) return { hasMoved: false, report };
   }
 }

@@ -30,7 +30,6 @@ import { Batcher } from './batcher.js';
 import { FairShares } from './fair-shares.js';
 import { Forwards, ToldAnswers } from './forwards.js';
 import { JobDesk } from './job-desk.js';
-import type { OwnRequests } from './own-requests.js';
 import { deadlineOf, type Outstanding, Pending } from './pending.js';
 import { StateQueue } from './state-queue.js';
 import { StateReader } from './state-reader.js';
@@ -51,7 +50,7 @@ export interface RequestHost extends Ground {
   readonly membership: Membership;
   readonly keeper: StateKeeper;
   readonly serving: Serving;
-  readonly own: Pick<OwnRequests, 'send'>;
+  readonly own: { send(command: Uint8Array, done: (response: Response) => void): void };
   readonly loop: { drain(): void };
 }
 

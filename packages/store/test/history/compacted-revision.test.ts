@@ -2,7 +2,7 @@
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
 import { KvState } from '../../src/index.js';
-import type { KeyChange } from '../../src/running/history/compacted-revision.js';
+import type { KeyChange } from '../../src/running/history/key-changes.js';
 import { freshState } from '../../src/running/state/state-loader.js';
 import { freshStore, one } from '../fresh-store.js';
 import { bytes, call, delRange, flush, put, run, text } from '../helpers.js';

@@ -61,7 +61,7 @@ import { journalsPage } from '../apply/journals.js';
 import { StateModel } from '../apply/model.js';
 import { Preparation } from '../apply/preparation.js';
 import type { RightsTable } from '../apply/rights.js';
-import { type KeyChange, keyChangesAt, type KeyChangesQuery } from '../history/compacted-revision.js';
+import { type KeyChange, keyChangesAt, type KeyChangesQuery } from '../history/key-changes.js';
 import { compactPage, programsThrough } from '../history/compactor.js';
 import { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
 import { PageBack } from '../history/history-lines.js';
