@@ -8,8 +8,7 @@
 import { journalDigits, TENDED_MAX } from '@kvd/protocol';
 import type { DueSchedule, Moment, QueuesToTend, ScheduleFilter } from '@kvd/replica';
 import { asBuffer } from '../../bytes/bytes.js';
-import type { KeySpace } from '../apply/key-space.js';
-import { valueLengthOf, valueOf } from '../state/kv-record.js';
+import { type KvRecord, valueLengthOf, valueOf } from '../state/kv-record.js';
 import { mayBegin } from './begin-limit.js';
 import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
 import { asName, isQueueName, isScheduleId, prefixOf } from './queue-keys.js';
@@ -26,7 +25,11 @@ const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
 const BYTES_PER_UNIT = 1_024;
 
-type Keys = Pick<KeySpace, 'lend' | 'lookup'>;
+/** The part of the key space that is used here. */
+interface Keys {
+  lend(key: string): KvRecord | null;
+  lookup(key: string): KvRecord | null;
+}
 
 export class QueueTimers {
   /** The earliest time at which each queue may have work, with the queue that was served longest ago first. */
