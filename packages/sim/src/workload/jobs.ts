@@ -59,7 +59,11 @@ export function work(caller: Caller, lease: number, pauseMs: number, random: Ran
     if (to === 'forgotten') return;
     const result = to === 'done' && random.chance(0.3) ? claim : undefined;
     const delayMs = to === 'delayed' || (to === 'waiting' && random.chance(0.5)) ? 300 : 0;
-    const again = to === 'done' && random.chance(0.3) ? [op.enqueue(QUEUE, 0, { id, attempts: 2 })] : [];
+    // The data is unique, because judgeNumbers takes two equal job records for one that was added twice.
+    const again =
+      to === 'done' && random.chance(0.3)
+        ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2 })]
+        : [];
     send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs }), ...again]);
   }
 
