@@ -42,3 +42,9 @@ t.test('JSON with long numbers is read in linear time', async (t) => {
   t.same(messagesIn(`[${'9'.repeat(1_000_000)},9223372036854775807]`), [[Infinity, 2n ** 63n - 1n]]);
   t.ok(process.cpuUsage(before).user < 3e6, 'it took minutes when it was quadratic');
 });
+
+t.test('a long number is exact, however deep the rest of the JSON is', async (t) => {
+  const deep = `${'['.repeat(50_000)}${']'.repeat(50_000)}`;
+  const [message] = messagesIn(`{"ID":9223372036854775807,"unknown":${deep}}`);
+  t.equal((message as { readonly ID: unknown }).ID, 2n ** 63n - 1n);
+});

@@ -1,4 +1,5 @@
 /** Tests RangeStream at a follower of real processes. */
+import { KEY_BYTES_MAX } from '@kvd/protocol';
 import { connect } from 'node:http2';
 import { test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
@@ -54,6 +55,7 @@ test('RangeStream', async (t) => {
   await leader.post('kv/deleterange', { key: base64('small/150') });
   const LARGE_KEYS = 12;
   for (let i = 0; i < LARGE_KEYS; i += 1) await leader.put(`large/${10 + i}`, 'x'.repeat(600_000));
+  for (const letter of 'abc') await leader.put('longest/'.padEnd(KEY_BYTES_MAX, letter));
 
   await t.test('the chunks, merged, are the response of Range', async (t) => {
     const variants: Request[] = [
@@ -71,6 +73,7 @@ test('RangeStream', async (t) => {
       { key: Buffer.from('small/101'), range_end: Buffer.alloc(0) },
       { key: Buffer.from('z') },
       under('nothing'),
+      { ...under('longest'), limit: 1 },
       under('large'),
       { ...under('large'), sort_target: 3 },
     ];

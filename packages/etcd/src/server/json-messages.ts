@@ -80,7 +80,20 @@ export function parseExactJson(text: string): unknown {
   const json: unknown = JSON.parse(text);
   if (!LONG_NUMBER.test(text)) return json;
   const marked = text.replace(TEXTS_AND_NUMBERS, (each) => (WHOLE.test(each) ? `"${MARK}${each}"` : each));
-  return JSON.parse(marked, (_, value: unknown) =>
-    typeof value === 'string' && MARKED.test(value) ? BigInt(value.slice(1)) : value,
-  );
+  return withBigints(JSON.parse(marked));
+}
+
+/** Replaces the marked texts in place. A reviver of JSON.parse() would overflow the stack on deep JSON, and is slower. */
+function withBigints(json: unknown): unknown {
+  const root = [json];
+  const containers: object[] = [root];
+  while (containers.length > 0) {
+    const container = containers.pop() as Record<string | number, unknown>;
+    for (const name of Array.isArray(container) ? container.keys() : Object.keys(container)) {
+      const value = container[name];
+      if (typeof value === 'object' && value !== null) containers.push(value);
+      else if (typeof value === 'string' && MARKED.test(value)) container[name] = BigInt(value.slice(1));
+    }
+  }
+  return root[0];
 }
