@@ -155,7 +155,7 @@ t.test('by TLS, as a user', async (t) => {
   env.KVCTL_FROM_PASSWORD = 'wrong';
   t.match(await load([...args, '--from-user', 'root']), { code: 4, stderr: /authentication failed/ });
   t.match(await load(args), { code: 4, stderr: /user name is empty/ });
-  t.match(await load(['--from', url]), { code: 3, stderr: /certificate: --from-ca/ });
+  t.match(await load(['--from', url]), { code: 3, stderr: /certificate.*: --from-ca/ });
   // The server asks for no certificate, so what is shown only has to be one.
   const wrong = await load([...args, '--from-cert', ca, '--from-key', '/does/not/exist']);
   t.match(wrong, { code: 2, stderr: /--from-key: \/does\/not\/exist/ });

@@ -278,7 +278,8 @@ test('the replica can see how much a client has not read', async (t) => {
   let read = 0;
   socket.on('data', (chunk: Buffer) => (read += chunk.length));
   await until('it was read', () => sink?.bufferedBytes === 0);
-  t.ok(read >= told * 1024 * 1024 - 1024 * 1024);
+  // The kernel's buffers may still hold some.
+  await t.resolves(until('all has arrived', () => read >= told * 1024 * 1024 - 1024 * 1024));
 });
 
 test('on a real replica a watch goes from the past to the present, survives a break, and ends when it stops', async (t) => {
