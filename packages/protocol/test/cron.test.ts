@@ -125,14 +125,15 @@ t.test('no expression is expensive', async (t) => {
     `1:${'('.repeat(15_000)}`,
   ];
   for (const cron of expensive) {
-    // The spaces defeat the cache. The fastest of several tries is the one that a busy machine did not disturb.
+    // The spaces defeat the cache. Processor time does not depend on the load, and a search of all years takes 250 ms.
     const costsMs = Array.from({ length: 8 }, (_, spaces) => {
-      const start = performance.now();
+      const start = process.cpuUsage();
       nextTime({ cron: cron + ' '.repeat(spaces), timeZone: BERLIN }, NOW_MS);
-      return performance.now() - start;
+      const { user, system } = process.cpuUsage(start);
+      return (user + system) / 1_000;
     });
     const costMs = Math.min(...costsMs);
-    t.ok(costMs < 15, `${cron.slice(0, 30)}: ${costMs.toFixed(2)} ms`);
+    t.ok(costMs < 100, `${cron.slice(0, 30)}: ${costMs.toFixed(2)} ms`);
   }
 });
 
