@@ -48,6 +48,32 @@ async function refuses(t: Test, cases: readonly Refused[]): Promise<void> {
 const repeated = (count: number, row: (index: number) => string): string =>
   Array.from({ length: count }, (_, index) => row(index)).join('');
 
+t.test('an indented INI setting stands by itself whatever its name looks like', async (t) => {
+  await loads(t, [
+    ['a.ini', 'path = /x\n  guest ok = yes', { path: '/x', 'guest ok': 'yes' }, /does not continue/],
+    ['a.ini', 'a = 1\n  größe = 2', { a: '1', größe: '2' }],
+    ['a.ini', 'a = 1\n  b[x] = 2', { a: '1', 'b[x]': '2' }],
+    ['a.ini', 'a = ls\n  make CC=gcc', { a: 'ls\nmake CC=gcc' }],
+    ['a.ini', 'a = foo\n  bar[x]==1', { a: 'foo\nbar[x]==1' }],
+    ['a.ini', 'a = foo\n  pip install bar == 1', { a: 'foo\npip install bar == 1' }],
+  ]);
+  await t.resolves(read('a.ini', `a = 1\n  ${'ж'.repeat(10_000_000)}`), 'a huge word');
+});
+
+t.test('quotes inside a value', async (t) => {
+  await loads(t, [
+    ['a.ini', 'a = log --format="%h ; %s" ; "why"', { a: 'log --format="%h ; %s"' }, /comment '; "why"'/],
+    ['a.ini', 'a = echo "x \\" # y"', { a: 'echo "x \\" # y"' }],
+    ['a.ini', 'a = 5" ; or 7"', { a: '5"' }],
+    ['a.env', `A='it'\\''s'\nB='it'"'"'s' # c\nC='x\\'`, { A: "it's", B: "it's", C: 'x\\' }],
+  ]);
+  await refuses(t, [
+    ['a.env', "A='it'\\''s", /^1: a quote is not closed/],
+    ['a.toml', 'port = 1\nhost = localhost', /^2: not TOML: .*text needs quotes/],
+    ['a.toml', 'a = true\na = true', /^2: not TOML: (?!.*needs quotes)/],
+  ]);
+});
+
 t.test('the extension decides the format', async (t) => {
   await loads(t, [
     ['a.toml', 'a.b = [1]', { 'a/b/0': '1' }],

@@ -534,7 +534,10 @@ test('leadership is handed to a voter that has caught up', (t) => {
   stage.run(LONG);
   stage.ask({ type: 'move-leader', replicaId: 3 });
   stage.run(REPORT_TICKS);
-  t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED', message: /no voter/ });
+  t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED', message: /3 is a learner/ });
+  stage.ask({ type: 'move-leader', replicaId: 9 });
+  stage.run(REPORT_TICKS);
+  t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED', message: /9 is not a member/ });
   stage.ask({ type: 'move-leader', replicaId: 2 });
   stage.run(REPORT_TICKS);
   t.strictSame(stage.handedTo, [2]);

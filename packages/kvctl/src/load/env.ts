@@ -14,6 +14,9 @@ const OPENING_QUOTE = /[ \t]*['"`]/y;
 const REST_OF_LINE = /[^\r\n]*/y;
 const AFTER_QUOTE = /^(?:[ \t]*$|[ \t]+#)/;
 const ESCAPE = /\\([nr"\\$`])/g;
+/** Matches the two ways in which a shell writes an apostrophe inside single quotes: '\'' and '"'"'. */
+const APOSTROPHE = /'\\''|'"'"'/g;
+const APOSTROPHE_OR_QUOTE = new RegExp(`${APOSTROPHE.source}|'`, 'g');
 /** Matches an unusual space that hides an opening quote or a comment. */
 const HIDDEN_SYNTAX = new RegExp(`^[ \\t]*(${UNUSUAL_SPACE.source})\\s*['"\`]|(${UNUSUAL_SPACE.source})#`);
 /** Matches what Java would unescape, or join to the next line. */
@@ -60,8 +63,7 @@ function readStatement(
   const rest = closing < 0 ? undefined : restOfLine(text, closing + 1);
   if (rest === undefined || !AFTER_QUOTE.test(rest))
     return { end, items: [{ line, problem: 'a quote is not closed, or something follows it' }] };
-  const written = text.slice(opening + 1, closing);
-  const value = text[opening] === '"' ? written.replace(ESCAPE, unescaped) : written;
+  const value = unquoted(text.slice(opening + 1, closing), text.charAt(opening));
   return { end: closing + 1 + rest.length, items: [readEntry({ key, value }, line, encoding, key)] };
 }
 
@@ -88,12 +90,22 @@ function restOfLine(text: string, at: number): string {
 /** Returns -1 when the quote is not closed. A backslash escapes only between double quotes. */
 function closingQuote(text: string, opening: number): number {
   const quote = text.charAt(opening);
-  if (quote !== '"') return text.indexOf(quote, opening + 1);
+  if (quote === '`') return text.indexOf(quote, opening + 1);
+  if (quote === "'") {
+    APOSTROPHE_OR_QUOTE.lastIndex = opening + 1;
+    for (const match of text.matchAll(APOSTROPHE_OR_QUOTE)) if (match[0] === quote) return match.index;
+    return -1;
+  }
   for (let at = opening + 1; at < text.length; at++) {
     if (text[at] === '"') return at;
     if (text[at] === '\\') at++;
   }
   return -1;
+}
+
+function unquoted(written: string, quote: string): string {
+  if (quote === '"') return written.replace(ESCAPE, unescaped);
+  return quote === "'" ? written.replace(APOSTROPHE, "'") : written;
 }
 
 function unescaped(_: string, c: string): string {

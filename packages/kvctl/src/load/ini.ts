@@ -11,10 +11,16 @@ const SECTION = /^\[([^[\]]+)\]\s*(?:[;#].*)?$/s;
 /** A name alone, as MySQL's skip-networking. */
 const FLAG = /^[\w.-]+$/;
 const QUOTED = /^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$/s;
+/** Matches double quotes inside a value, as in git's --format="%h ; %s". The inch mark of 5" opens none. */
+const QUOTED_PART = /(?<![\w\\])".*?(?<!\\)"/gs;
 /** #fff at the start of a value is a colour. */
 const COMMENT = /(?:(?:^|\s)(?:;|#\s)|\s#).*/s;
 /** Matches the start of a setting, but not a version constraint such as bar==1.0. The group is the delimiter. */
-const LIKE_SETTING = /^[\w.-]+\s*(=(?!=)|:(?=\s))/;
+const LIKE_SETTING = /^[\p{L}\w.-]+(?:\[\w*\])?\s*(=(?!=)|:(?=\s))/u;
+/** Matches a name of several words, as Samba's `guest ok = yes`, but not a command such as `make CC=gcc`. */
+const LIKE_SPACED_SETTING = /^\p{L}[\p{L}\w-]*(?: \p{L}[\p{L}\w-]*){1,7}\s+=(?:\s|$)/u;
+/** How much of a line those two patterns see. On a word of millions of letters they would overflow the stack. */
+const LOOKAHEAD_LENGTH = 8_192;
 
 /** A setting that more deeply indented lines may still continue. */
 interface OpenSetting {
@@ -68,9 +74,11 @@ function isContinuation(content: string, { rows, delimiter }: OpenSetting): bool
   const [first = ''] = rows;
   if (rows.length > 1 || first === '') return true;
   if (SECTION.test(content)) return false;
-  const own = LIKE_SETTING.exec(content)?.[1];
+  const start = content.slice(0, LOOKAHEAD_LENGTH);
+  const own = LIKE_SPACED_SETTING.test(start) ? '=' : LIKE_SETTING.exec(start)?.[1];
   // The value is a list of assignments, as tox's setenv, or prose with a colon.
-  return own === undefined || LIKE_SETTING.test(first) || (own === ':' && delimiter === '=');
+  const isAssignment = LIKE_SETTING.test(first.slice(0, LOOKAHEAD_LENGTH));
+  return own === undefined || isAssignment || (own === ':' && delimiter === '=');
 }
 
 /** Returns the names of a section. Git's [remote "origin"] has two. */
@@ -104,9 +112,9 @@ function readSetting(content: string, line: number, indent: number, section: rea
 
 function withoutComment(written: string, line: number, notes: LineNote[]): string {
   if (QUOTED.test(written)) return written.slice(0, written.indexOf(written.charAt(0), 1) + 1);
-  const comment = COMMENT.exec(written);
+  const comment = COMMENT.exec(written.replace(QUOTED_PART, (part) => '"'.repeat(part.length)));
   if (comment === null) return written;
-  const shown = shortened(comment[0].trim());
+  const shown = shortened(written.slice(comment.index).trim());
   notes.push({ line, note: `left out the comment '${shown}'; in quotes it is part of the value` });
   return written.slice(0, comment.index).trim();
 }

@@ -8,6 +8,9 @@ import { lineEndsIn } from './entry.js';
 import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
 import { checkTomlLimits } from './toml-limits.js';
 
+/** Matches a setting whose value is a word or a path without quotes, as INI and dotenv files have them. */
+const BARE_WORD = /^\s*[\w.-]+\s*=\s*(?!(?:true|false|inf|nan)\b)[A-Za-z/]/;
+
 /** @param whole with the line ends of the file @throws TextError when the text is not TOML */
 export function readToml(whole: string, settings: SettingsFlattener): void {
   // Taken for a line end, it would change a string or make a setting of the rest of a comment.
@@ -51,7 +54,10 @@ function parse(text: string): (AST.TOMLKeyValue | AST.TOMLTable)[] {
   try {
     return parseTOML(text, { tomlVersion: 'latest' }).body[0].body;
   } catch (error) {
-    if (error instanceof ParseError) throw new TextError(`not TOML: ${error.message}`, error.lineNumber);
+    if (error instanceof ParseError) {
+      const hint = BARE_WORD.test(text.split('\n')[error.lineNumber - 1] ?? '') ? ' (text needs quotes)' : '';
+      throw new TextError(`not TOML: ${error.message}${hint}`, error.lineNumber);
+    }
     // The parts of a float, each within the limit, may overflow the stack together.
     throw error instanceof RangeError ? new TextError('a number is too long for the TOML parser') : error;
   }

@@ -177,7 +177,8 @@ function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standin
       ? refused('no other voter could lead now')
       : { type: 'hand-over', to, successor };
   }
-  if (member?.role !== 'voter') return refused(`replica ${to} is no voter`);
+  if (member === undefined) return refused(`replica ${to} is not a member`);
+  if (member.role !== 'voter') return refused(`replica ${to} is a ${member.role}, and only a voter can lead`);
   if (to === standing.self) return nothing(`replica ${to} leads already`);
   const mute = standing.whyMute(member);
   if (mute !== '') return refused(`replica ${to} ${mute}`);
