@@ -1,6 +1,6 @@
 /**
- * Runs all checks on a history and gives one verdict. The same history and options always give the same
- * report.
+ * Entry point of the history checker: runs all checks on a history and combines them into one verdict. It is
+ * deterministic: the same history and options always produce the same report.
  */
 import { withFinalReads } from './history/final-reads.js';
 import type { Finding, Findings } from './findings/finding.js';
@@ -21,16 +21,19 @@ export interface HistoryReport {
   readonly acknowledged: number;
   readonly failed: number;
   readonly unknown: number;
-  /** Judges the operations and the final reads. withFinalReads defines the indices of final reads. */
+  /**
+   * The linearizability result for the operations and final reads. `withFinalReads()` assigns the indices of the final
+   * reads.
+   */
   readonly linearizability: Linearizability;
   /**
-   * Acknowledged writes that are lost according to the final reads or the versions. `count` may exceed the
+   * Acknowledged writes that the final reads or key versions show to be lost. `count` may exceed the length of the
    * list.
    */
   readonly lost: FindingList;
   /** Mutations that were applied more than once. */
   readonly repeated: FindingList;
-  /** Revisions that do not fit together. */
+  /** Inconsistent revisions. */
   readonly revisions: FindingList;
 }
 
@@ -40,9 +43,8 @@ export interface FindingList {
 }
 
 /**
- * Checks a history in every way.
- * @throws HistoryError when an operation lacks a field that its outcome requires, or there are too many
- * operations
+ * Runs all checks on a history.
+ * @throws HistoryError when an operation lacks a field that its outcome requires, or there are too many operations
  */
 export function checkHistory(history: History, options: CheckOptions = {}): HistoryReport {
   validate(history);

@@ -1,12 +1,13 @@
 /**
- * @kvd/checker: what a history is, how to record, read and check it, and how to report the result.
+ * @kvd/checker: a linearizability checker for key-value histories. It records, parses and checks histories, and reports
+ *   the result.
  *
- * - history/: operations, and how to record and name them
- * - formats/: reads and writes histories as text
- * - linearizability/: splits a history into groups of keys and judges each
- * - search/: searches an order for the steps of one group, and a small proof if there is none
- * - findings/: checks that need no search: lost writes, repeated operations, revisions
- * - reports/: a report as text, JSON or HTML
+ * - history/: the operation types, the recorder, and descriptions of operations
+ * - formats/: parses and formats histories as text
+ * - linearizability/: partitions a history into groups of keys and checks each group
+ * - search/: searches for a linearization of one group, or a small counterexample if there is none
+ * - findings/: checks that need no search: lost writes, operations applied twice, inconsistent revisions
+ * - reports/: renders a report as text, JSON or HTML
  */
 export {
   escapeHtml,

@@ -1,11 +1,16 @@
-/** Small tools for lists. They spread no list into arguments, because a history can be too long for that. */
+/**
+ * Array and map utilities. None of them spreads an array into arguments, because a history can be too long for that.
+ */
 
-/** Reads a list whose bounds the calling code guarantees. */
+/** Returns an element at an index that the caller guarantees to be in bounds. */
 export function at<T>(items: ArrayLike<T>, index: number): T {
   return items[index] as T;
 }
 
-/** The number of leading items for which `holds` is true. It must be false for all items after them. */
+/**
+ * Returns the number of leading items for which `holds` is true, by binary search. It must be false for all later
+ * items.
+ */
 export function countWhile<T>(items: ArrayLike<T>, holds: (item: T) => boolean): number {
   let low = 0;
   let high = items.length;
@@ -17,7 +22,7 @@ export function countWhile<T>(items: ArrayLike<T>, holds: (item: T) => boolean):
   return low;
 }
 
-/** The value of `name` in `map`. If there is none, `make` makes it. */
+/** Returns the value of `name` in `map`. If there is none, inserts the result of `make` first. */
 export function obtain<K, V>(map: Map<K, V>, name: K, make: () => V): V {
   let value = map.get(name);
   if (value === undefined) map.set(name, (value = make()));
@@ -34,28 +39,28 @@ export function groupBy<T, K>(items: Iterable<T>, nameOf: (item: T) => K | undef
   return groups;
 }
 
-/** A sorted copy. Items of equal measure keep their order. */
+/** Returns a sorted copy. The sort is stable. */
 export function sortedBy<T>(items: readonly T[], measure: (item: T) => number): T[] {
   return items.toSorted((a, b) => measure(a) - measure(b));
 }
 
-/** The least measure, or Infinity if there are no items. */
+/** The minimum of `measure` over the items, or Infinity if there are none. */
 export function least<T>(items: readonly T[], measure: (item: T) => number): number {
   return items.reduce((result, item) => Math.min(result, measure(item)), Infinity);
 }
 
-/** The greatest measure, or -Infinity if there are no items. */
+/** The maximum of `measure` over the items, or -Infinity if there are none. */
 export function most<T>(items: readonly T[], measure: (item: T) => number): number {
   return -least(items, (item) => -measure(item));
 }
 
-/** For each place, the greatest of the numbers up to there. */
+/** For each index, the maximum of the numbers up to and including it. */
 export function mostUpTo(numbers: readonly number[]): number[] {
   let greatest = -Infinity;
   return numbers.map((number) => (greatest = Math.max(greatest, number)));
 }
 
-/** For each place, the least of the numbers from there on. */
+/** For each index, the minimum of the numbers from that index on. */
 export function leastFrom(numbers: readonly number[]): number[] {
   let smallest = Infinity;
   return numbers

@@ -1,10 +1,10 @@
 /**
- * Finds out whether a call is awaited by one of the client's own tasks, as when a job's handler awaits `worker.close()`.
- * Such a call must not wait for that task, or neither would ever end.
+ * Detects whether a call is awaited by one of the client's own tasks, as when a job handler awaits `worker.close()`.
+ * Such a call must not wait for that task, or the two would deadlock.
  *
- * It reads the asynchronous stack trace, which lists exactly the functions that await the call. AsyncLocalStorage would
- * also match calls that a handler merely starts, and would slow down every promise of the process. On a runtime without
- * such stack traces nothing is found, and the call waits for its timeout.
+ * It reads the async stack trace, which lists exactly the functions that await the call. AsyncLocalStorage would also
+ * match calls that a handler merely starts, and would slow down every promise in the process. On a runtime without
+ * async stack traces nothing is detected, and the call waits for its timeout.
  */
 
 const FRAMES_MAX = 200;
@@ -29,7 +29,7 @@ export function runNamedTask(name: string, work: () => unknown): Promise<unknown
 
 /** The name of the task that awaits the caller, if any. The caller must await this. */
 export async function awaitingTaskName(): Promise<string | undefined> {
-  // By then, the functions that were on the stack have reached their `await`.
+  // After this, the functions that were on the stack have reached their `await`.
   await new Promise((resolve) => setImmediate(resolve));
   // oxlint-disable-next-line typescript/unbound-method
   const { stackTraceLimit, prepareStackTrace } = Error;

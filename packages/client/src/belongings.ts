@@ -1,9 +1,9 @@
-/** What a client gives back when it is closed, such as permits and memberships. */
+/** Tracks the resources that a client releases when it closes, such as semaphore permits and group memberships. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { KvdError } from '@kvd/protocol';
 import { settlesWithin } from './timeouts.js';
 
-/** How long close() waits for the cluster. What was not given back by then ends with its lease. */
+/** How long close() waits for the cluster. Anything not released by then is released when its lease expires. */
 const GIVE_BACK_MS = 1_000;
 
 export class Belongings {
@@ -11,8 +11,8 @@ export class Belongings {
   private ending: Promise<void> | null = null;
 
   /**
-   * Calls `giveBack` when the client is closed. Returns a function that cancels this.
-   * @throws KvdError KVD_CLOSED: the client is being closed
+   * Registers a callback that releases a resource when the client closes. Returns a function that unregisters it.
+   * @throws KvdError KVD_CLOSED: the client is closing
    */
   add(giveBack: () => Promise<unknown>): () => void {
     if (this.ending !== null) throw new KvdError('KVD_CLOSED', 'the client was closed');
@@ -20,10 +20,10 @@ export class Belongings {
     return () => void this.held.delete(giveBack);
   }
 
-  /** Waits for what `finish` finishes, then gives back everything. Each stage gets `stageMs`. Never rejects. */
+  /** Waits for `finish`, then releases all resources. Each of the two stages may take `stageMs`. Never rejects. */
   giveBackAll(finish: () => Promise<void>, stageMs = GIVE_BACK_MS): Promise<void> {
     this.ending ??= (async () => {
-      // Jobs that were added in this turn are sent at its end.
+      // Jobs added in this turn of the event loop are sent at its end.
       await nextTurn();
       await settlesWithin(finish(), stageMs);
       await settlesWithin(Promise.allSettled([...this.held].map((giveBack) => giveBack())), stageMs);

@@ -1,4 +1,4 @@
-/** Keys and values as bytes, and ranges of keys. Pure functions. */
+/** Pure helpers that convert keys and values to bytes and build key ranges. */
 import {
   type Bytes,
   checkKey,
@@ -13,8 +13,8 @@ import {
 export { type Bytes, copyBytes, type KeyRange, ownedBytes, toBytes, toRange };
 
 /**
- * The range of `key`, or of the bounds as in toRange(). @throws KvdError KVD_BAD_REQUEST: neither or both are
- * given
+ * Returns the range of `key`, or the range of the bounds as in toRange().
+ * @throws KvdError KVD_BAD_REQUEST: neither or both are given
  */
 export function toKeys(
   what: string,
@@ -29,7 +29,10 @@ export function toKeys(
   return key === undefined ? toRange(given) : keyRange(toBytes(key));
 }
 
-/** The range that holds this key alone. @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
+/**
+ * Returns the range that contains only this key.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
+ */
 export function keyRange(key: Uint8Array): KeyRange {
   checkKey(key);
   const to = new Uint8Array(key.length + 1);

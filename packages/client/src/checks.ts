@@ -1,4 +1,4 @@
-/** Checks the arguments of calls and fills in defaults. */
+/** Validates call arguments and fills in defaults. */
 import {
   CLIENT_NAME_BYTES_MAX,
   type Consistency,
@@ -16,7 +16,7 @@ const DEFAULT_TIMEOUT_MS = 5_000;
 /** ConnectOptions with all defaults filled in. */
 export interface Settings {
   readonly endpoints: readonly string[];
-  /** Null: without TLS. */
+  /** Null if TLS is not used. */
   readonly tls: TlsDialler | null;
   readonly timeoutMs: number;
   readonly connectTimeoutMs: number;
@@ -49,7 +49,7 @@ const NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
 };
 export const CONNECT_OPTIONS = Object.keys(NAMES) as readonly (keyof ConnectOptions)[];
 
-/** The message does not show what was given, because it may be a secret. */
+/** The error message does not include the value, because it may be a secret. */
 function checkToken(token: unknown): () => string {
   const get = typeof token === 'function' ? (token as () => unknown) : () => token;
   const read = (): string => {
@@ -84,10 +84,10 @@ export function toSettings(options: ConnectOptions): Settings {
 }
 
 /**
- * Returns HOST:PORT of each endpoint, without duplicates. `endpoints` is a list, or text with commas. An
- * http:// or https:// before an endpoint and a / behind it are removed.
+ * Returns the HOST:PORT of each endpoint, without duplicates. `endpoints` is an array or a comma-separated string. A
+ * leading http:// or https:// and a trailing slash are removed.
  *
- * @throws KvdError KVD_BAD_REQUEST: a text is not an endpoint
+ * @throws KvdError KVD_BAD_REQUEST: an entry is not a valid endpoint
  */
 export function parseEndpoints(endpoints: string | readonly string[]): string[] {
   const given = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
@@ -105,10 +105,10 @@ function parseEndpoint(endpoint: string): string {
 }
 
 /**
- * Returns how to reach the endpoints by TLS: a function that makes the options of each connection, for
- * node:https and node:tls. Null: they are reached without TLS.
+ * Returns a function that builds the TLS options of each connection, for node:https and node:tls. Returns null if the
+ * endpoints do not use TLS.
  *
- * @throws KvdError KVD_BAD_REQUEST: an option is not valid, or an endpoint contradicts the others
+ * @throws KvdError KVD_BAD_REQUEST: an option is invalid, or an endpoint contradicts the others
  */
 export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 'tls'>): TlsDialler | null {
   const given = (typeof endpoints === 'string' ? endpoints.split(',') : endpoints).map((each) =>
@@ -157,18 +157,18 @@ export function noteOf(options: MutationOptions | undefined): Note | null {
   };
 }
 
-/** The options that every step of a call takes, without those that the call has kept itself. */
+/** Returns the options that apply to every step of a multi-step call, without those that the call handles itself. */
 export function sharedOf({ timeoutMs, signal, principal, reason }: MutationOptions): MutationOptions {
   return { timeoutMs, signal, principal, reason } as MutationOptions;
 }
 
-/** Refuses values that are not objects, which programs in plain JavaScript may pass. */
+/** Rejects values that are not objects, which callers in plain JavaScript may pass. */
 export function checkObject<T extends object>(name: string, given: T): T {
   if (typeof given === 'object' && given !== null) return given;
   throw bad(`${name}: an object is expected, not ${given === null ? 'null' : typeof given}`);
 }
 
-/** Refuses a field that is not among `names`. The message begins with `refusal`. */
+/** Rejects any field that is not in `names`. The error message begins with `refusal`. */
 export function checkFields(refusal: string, given: object, names: readonly string[]): void {
   const unknown = Object.keys(given).find((name) => !names.includes(name));
   if (unknown !== undefined) throw bad(`${refusal} '${unknown}'; there are ${names.join(', ')}`);
@@ -185,7 +185,7 @@ export function checkWhole(name: string, value: number): number {
 }
 
 export function checkSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
-  // Not instanceof: test runners have a realm with an AbortSignal of its own.
+  // Not instanceof: test runners use a separate realm with its own AbortSignal.
   if (signal === undefined || typeof signal?.addEventListener === 'function') return signal;
   throw bad('signal: an AbortSignal is expected');
 }

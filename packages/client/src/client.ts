@@ -1,6 +1,5 @@
 /**
- * The client as programs see it. KvdClient documents every operation and hands each call to the part that
- * does it.
+ * The public client API. KvdClient documents every operation and delegates each call to the module that implements it.
  */
 import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
 import type { TxnParts } from '@kvd/protocol';
@@ -62,9 +61,9 @@ import { type KeyOrPrefix, Writes } from './writes.js';
 import { type AddResult, asDone, type DeleteResult, type PutResult } from './results.js';
 
 /**
- * How much history the cluster keeps. A revision is kept as long as either bound covers it; older ones are
- * compacted in the background. With both bounds 0 nothing is compacted. Until one is set, a cluster keeps
- * a week, within a size.
+ * The history retention policy. A revision is kept as long as either bound covers it; older revisions are compacted in
+ * the background. If both bounds are 0, nothing is compacted. Until a policy is set, a cluster keeps one week of
+ * history, subject to a size limit.
  */
 export interface Retention {
   /** Number of latest revisions to keep. 0: no bound of this kind. */
@@ -73,34 +72,33 @@ export interface Retention {
   readonly keepMs: number;
 }
 
-/** How long a replica may take to welcome the client before the next one is tried. */
+/** How long the handshake with a replica may take before the next replica is tried. */
 const HANDSHAKE_MS = 2_000;
 
 /**
- * A client of a kvd cluster. connect() makes one.
+ * A client of a kvd cluster. Create one with connect().
  *
- * Operations can be started without waiting for earlier ones; those under way at the same time take effect in
- * any order. Each is sent again, also to other replicas, until its timeout. A mutation takes effect at most
- * once, however often it is sent. Do not change a Uint8Array that you passed until the call's promise has
- * settled.
+ * Operations can be started without waiting for earlier ones; concurrent operations take effect in any order. Each is
+ * retried, on other replicas if necessary, until its timeout. A mutation takes effect at most once, however often it is
+ * retried. Do not modify a Uint8Array that you passed until the call's promise has settled.
  *
  * Every method rejects with a KvdError:
- * - KVD_BAD_REQUEST, KVD_TOO_LARGE: the request can never be done.
+ * - KVD_BAD_REQUEST, KVD_TOO_LARGE: the request can never succeed.
  * - KVD_UNAVAILABLE (for reads also KVD_TIMEOUT): no quorum was reached in time. Nothing was done.
- * - KVD_OUTCOME_UNKNOWN: a mutation was sent and not answered in time. It was done once, was not done, or may
- *   yet be done once. Pass `error.operationId` to outcome() to find out.
- * - KVD_SESSION_EXPIRED: the cluster has forgotten this client's session, so it cannot tell whether it did
- *   the mutation.
- * - KVD_OVERLOADED: too many operations are under way. Await some of them first.
- * - KVD_WRONG_CLUSTER: another cluster has taken the place of this client's, as after a restore. The client
- *   is closed; call connect() again.
+ * - KVD_OUTCOME_UNKNOWN: a mutation was sent and no response arrived in time. It was applied once, was not applied, or
+ *   may still be applied once. Pass `error.operationId` to outcome() to find out.
+ * - KVD_SESSION_EXPIRED: the cluster no longer has this client's session, so it cannot determine whether it applied the
+ *   mutation.
+ * - KVD_OVERLOADED: too many operations are pending. Await some of them first.
+ * - KVD_WRONG_CLUSTER: another cluster has replaced this client's cluster, as after a restore. The client is closed;
+ *   call connect() again.
  * - KVD_CLOSED: the client was closed, or the AbortSignal fired before the request was sent.
  *
- * `error.outcome` is 'not-done' when certainly nothing was done, else 'unknown'. A mutation can end with
- * 'unknown' and any of these codes when an earlier attempt of it was lost.
+ * `error.outcome` is 'not-done' if the operation definitely had no effect, and 'unknown' otherwise. A mutation can fail
+ * with 'unknown' and any of these codes if an earlier attempt was lost.
  */
 export class KvdClient {
-  /** Leases: each ends with its keys unless it is kept alive. */
+  /** Leases. Unless a lease is kept alive, it expires and its keys are deleted. */
   readonly lease: Leases;
   /** Locks with fencing tokens. */
   readonly lock: Locks;
@@ -167,10 +165,11 @@ export class KvdClient {
   }
 
   /**
-   * Reads the entry of `key`. Resolves with undefined when the key is absent, or was at `options.revision`.
+   * Reads the entry of `key`. Resolves with undefined if the key does not exist, or did not exist at
+   * `options.revision`.
    *
-   * @throws KvdError KVD_COMPACTED: the revision is no longer kept. KVD_FUTURE_REVISION: the cluster has not
-   *   reached it.
+   * @throws KvdError KVD_COMPACTED: the revision has been compacted. KVD_FUTURE_REVISION: the cluster has not reached
+   *   it.
    */
   async get(key: Bytes, options?: GetOptions): Promise<Entry | undefined> {
     return this.reads.get(key, options);
@@ -187,28 +186,27 @@ export class KvdClient {
   }
 
   /**
-   * Deletes all keys of a range as one mutation. `{ prefix: '' }` means every key; `{}` is refused.
+   * Deletes all keys in a range as one mutation. `{ prefix: '' }` means every key; `{}` is rejected.
    *
-   * @throws KvdError KVD_TOO_LARGE: the range has more than 100,000 keys or 64 MiB. Nothing was done; the
-   *   option `inParts` deletes it in several mutations.
+   * @throws KvdError KVD_TOO_LARGE: the range has more than 100,000 keys or 64 MiB. Nothing was done; the option
+   *   `inParts` deletes it in several mutations.
    */
   async deleteRange(range: RangeOptions, options?: DeleteRangeOptions): Promise<DeleteResult> {
     return this.writes.deleteRange(range, options);
   }
 
   /**
-   * Adds `delta` to the decimal number that is the value of `key`. An absent key counts as 0.
+   * Atomically adds `delta` to the decimal integer stored under `key`. A missing key counts as 0.
    *
-   * @throws KvdError KVD_NOT_AN_INTEGER: the value is not a decimal number of 64 bits, or the sum would not
-   *   be
+   * @throws KvdError KVD_NOT_AN_INTEGER: the value is not a 64-bit decimal integer, or the sum would overflow
    */
   async add(key: Bytes, delta: number | bigint, options?: MutationOptions): Promise<AddResult> {
     return this.writes.add(key, delta, options);
   }
 
   /**
-   * Begins a transaction: conditions, and two branches. One of them is done, completely or not at all, as one
-   * revision. See TxnBuilder.
+   * Begins a transaction, which consists of conditions and two branches. One of the branches is applied atomically, as
+   * one revision. See TxnBuilder.
    */
   txn(): TxnBuilder {
     checkNoOptions('txn', arguments[0]);
@@ -221,12 +219,10 @@ export class KvdClient {
   }
 
   /**
-   * Reads the entries of a range in the order of their keys' bytes. All are read at one revision:
-   * `options.revision`, or else the one at which the first page was read. Pages are fetched as they are
-   * needed; the timeout is for each page.
+   * Reads the entries of a range in bytewise key order. All entries are read at one revision: `options.revision`, or
+   * else the revision at which the first page was read. Pages are fetched on demand; the timeout applies to each page.
    *
-   * @throws KvdError KVD_COMPACTED: the revision is no longer kept, or was compacted before the scan was
-   *   complete
+   * @throws KvdError KVD_COMPACTED: the revision was compacted before or during the scan
    */
   scan(options: ScanOptions = {}): AsyncGenerator<Entry, void, void> {
     return this.reads.scan(checkObject('scan', options));
@@ -242,11 +238,11 @@ export class KvdClient {
   }
 
   /**
-   * Makes a key or a folder what it was at a revision or a time, as one new revision: puts back what was changed or
-   * deleted, and deletes what is new.
+   * Restores a key or a prefix to its state at a revision or a point in time, as one new revision. Keys that were
+   * changed or deleted since then are restored, and keys that were created since then are deleted.
    *
-   * @throws KvdError KVD_COMPACTED: the history does not go back so far. KVD_CONDITION_FALSE: one of the keys was changed
-   *   meanwhile. KVD_TOO_LARGE: it does not fit into one transaction; see `inParts`
+   * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_CONDITION_FALSE: one of the keys was
+   *   changed concurrently. KVD_TOO_LARGE: the changes do not fit in one transaction; see `inParts`
    */
   async restore(options: RestoreOptions): Promise<RestoreResult> {
     return restoreWith(this, checkObject('restore', options));
@@ -263,11 +259,11 @@ export class KvdClient {
   }
 
   /**
-   * Finds the last revision up to a time, although clocks may have been wrong: to read what was there then. Revision 0:
-   * nothing had been stored yet.
+   * Finds the last revision at or before a time, for point-in-time reads. The lookup allows for clocks that were wrong.
+   * Revision 0 means that nothing had been stored yet.
    *
-   * @throws KvdError KVD_COMPACTED: the history does not go back so far. KVD_BAD_REQUEST: several revisions may be meant, and
-   *   the message names them
+   * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_BAD_REQUEST: the time is ambiguous; the
+   *   message lists the candidate revisions
    */
   async revisionAt(
     time: Date | number,
@@ -277,8 +273,8 @@ export class KvdClient {
   }
 
   /**
-   * Follows the changes to the keys of a range from a revision on. Events come in order and once each, also
-   * when replicas restart or the client goes to another one. See Watch.
+   * Watches a key range for changes, starting at a revision. Events are delivered in order and exactly once, even when
+   * replicas restart or the client fails over to another replica. See Watch.
    *
    *     for await (const event of kv.watch({ prefix: 'config/' })) console.log(event.type, event.keyText(), event.text());
    *
@@ -290,8 +286,8 @@ export class KvdClient {
   }
 
   /**
-   * Keeps a part of the data in memory, always up to date. Resolves when it is whole. `timeoutMs` is for each page
-   * that is read until then, and `signal` gives up until then.
+   * Keeps a continuously updated in-memory copy (a local cache) of part of the keyspace. Resolves when the initial load
+   * is complete. `timeoutMs` applies to each page of the initial load, and `signal` aborts only the initial load.
    *
    *     const config = await kv.mirror({ prefix: 'config/' });
    *     config.get('config/colour')?.text();
@@ -301,18 +297,18 @@ export class KvdClient {
   }
 
   /**
-   * Reads what was done to the keys of a range, by whom and why, from a revision on up to the current one.
-   * Without any of key, prefix, from and to it covers all keys.
+   * Reads the change history of a key range, with the author and reason of each change, from a revision up to the
+   * current one. If none of key, prefix, from and to is given, it covers all keys.
    *
-   * @throws KvdError KVD_COMPACTED: fromRevision is no longer kept
+   * @throws KvdError KVD_COMPACTED: fromRevision has been compacted
    */
   history(options: HistoryOptions = {}): AsyncGenerator<HistoryRevision, void, void> {
     return this.reads.history(checkObject('history', options));
   }
 
   /**
-   * Returns the journal with this name: an ordered, durable log. It begins with its first entry. The name has up to
-   * 256 bytes and no slash.
+   * Returns the journal with this name: an ordered, durable log. It is created by its first append. The name has at
+   * most 256 bytes and no slash.
    *
    *     const { index } = await kv.journal('orders').append('…');
    */
@@ -321,22 +317,22 @@ export class KvdClient {
     return new Journal(name, this.caller, this.parts);
   }
 
-  /** Lists the journals that have begun, in the order of their names. */
+  /** Lists the existing journals in name order. */
   async *journals(options?: ReadOptions): AsyncGenerator<JournalState, void, void> {
     yield* listJournals(this.caller, options);
   }
 
-  /** Returns the election with this name. It sends nothing yet. */
+  /** Returns a handle for the leader election with this name. No request is sent yet. */
   election(name: string): Election {
     checkNoOptions('election', arguments[1]);
     return new Election(this.parts, name);
   }
 
   /**
-   * Joins an object that is the same in every process: what `apply` makes of the commands, in one order. Resolves when this
-   * copy has everything that was done before.
+   * Joins a replicated state machine: an object that is the same in every process, because each process passes the same
+   * commands to `apply` in the same order. Resolves when the local copy has applied all earlier commands.
    */
-  // A program that does not say what its commands are gets no help with them, but no errors either.
+  // A caller that does not declare its command type gets no type checking for commands, but no compile errors either.
   // oxlint-disable-next-line typescript/no-explicit-any
   async replicate<State extends object, Command = any, Result = unknown>(
     name: string,
@@ -345,39 +341,40 @@ export class KvdClient {
     return Replicated.open(this.parts, name, options);
   }
 
-  /** Returns the group with this name: who is there? It sends nothing yet. */
+  /** Returns a handle for the group with this name, which tracks group membership. No request is sent yet. */
   group(name: string): Group {
     checkNoOptions('group', arguments[1]);
     return new Group(this.parts, name);
   }
 
   /**
-   * Returns the semaphore with this name, which `n` may hold at once. It sends nothing yet. If others ask for another n at
-   * the same time, the smallest n of those who hold it or are before them counts.
+   * Returns a handle for the semaphore with this name, which allows `n` holders at a time. No request is sent yet. If
+   * clients use different values of n concurrently, the smallest n among the holders and the waiters ahead in the queue
+   * applies.
    */
   semaphore(name: string, n: number): Semaphore {
     checkNoOptions('semaphore', arguments[2]);
     return new Semaphore(this.parts, this.rooms, name, n);
   }
 
-  /** Returns the queue of jobs with this name. It sends nothing yet. */
+  /** Returns a handle for the job queue with this name. No request is sent yet. */
   queue<Data = unknown>(name: string, options: QueueOptions = {}): Queue<Data> {
     const { caller, belongings, clusterVersion } = this;
     return new Queue<Data>(this, askJobs(caller, name), belongings, clusterVersion, name, options);
   }
 
   /**
-   * Asks what became of an operation that ended with outcome 'unknown'. An operation that was not done by
-   * then never will be. Any client can ask, until about ten minutes after the client that sent the operation
-   * is gone.
+   * Resolves the outcome of an operation that failed with outcome 'unknown'. An operation that has not been applied by
+   * then never will be. Any client can call this, until about ten minutes after the client that sent the operation has
+   * gone away.
    */
   async outcome(operation: OperationName, options?: OperationOptions): Promise<OperationOutcome> {
     return askOutcome(this.caller, operation, options);
   }
 
   /**
-   * Forgets old versions at or below a revision. After that no read can ask for them, and no watch can start
-   * there.
+   * Compacts the history: discards old versions at or below a revision. Afterward they cannot be read, and no watch can
+   * start there.
    *
    * @throws KvdError KVD_FUTURE_REVISION: the cluster has not reached the revision
    */
@@ -396,18 +393,17 @@ export class KvdClient {
   }
 
   /**
-   * Gives mutations under way a second to finish, gives back permits and memberships, and disconnects. Other operations
-   * reject with KVD_CLOSED, watches end, and leases are no longer kept alive.
-   * When it resolves, no timer and no socket is left. Leases are not revoked, so a
-   * lock stays held until its lease ends: release locks first.
+   * Waits up to a second for in-flight mutations, releases permits and memberships, and disconnects. Other operations
+   * reject with KVD_CLOSED, watches end, and leases are no longer kept alive. When it resolves, no timers or sockets
+   * remain. Leases are not revoked, so a lock stays held until its lease expires: release locks first.
    *
-   * With `timeoutMs`, mutations get half of that time in place of the second, and giving back gets the other half. Closing
-   * the connections takes at most half a second more.
+   * With `timeoutMs`, mutations get half of that time instead of one second, and releasing gets the other half. Closing
+   * the connections takes at most another half second.
    */
   async close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = closeTimeoutOf('close', options);
     const stageMs = Number.isFinite(timeoutMs) ? timeoutMs / 2 : undefined;
-    // An earlier call may have begun this with a longer time.
+    // An earlier call may have started this with a longer timeout.
     await settlesWithin(
       this.belongings.giveBackAll(() => this.caller.finishWrites(), stageMs),
       timeoutMs,
@@ -417,12 +413,12 @@ export class KvdClient {
 }
 
 /**
- * Connects to a cluster. Resolves as soon as one of the endpoints has answered; the client finds the leader
- * by itself.
+ * Connects to a cluster. Resolves as soon as one of the endpoints has responded; the client discovers the leader
+ * automatically.
  *
- * @throws KvdError KVD_UNAVAILABLE: no endpoint answered in time; the message says what each did.
- *   KVD_BAD_REQUEST: an option is not valid, or every endpoint takes only TLS. KVD_UNAUTHENTICATED,
- *   KVD_WRONG_CLUSTER, KVD_PROTOCOL_VERSION: every endpoint refused the client.
+ * @throws KvdError KVD_UNAVAILABLE: no endpoint responded in time; the message gives the result for each.
+ *   KVD_BAD_REQUEST: an option is invalid, or every endpoint requires TLS. KVD_UNAUTHENTICATED, KVD_WRONG_CLUSTER,
+ *   KVD_PROTOCOL_VERSION: every endpoint rejected the client.
  */
 export function connect(options: ConnectOptions): Promise<KvdClient> {
   return KvdClient.connect(options);

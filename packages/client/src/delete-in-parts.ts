@@ -1,7 +1,6 @@
 /**
- * Deletes a range that may be too large for one revision. A range that fits is deleted at once; a larger one
- * in parts, in the order of the keys. Each part is a revision of its own, so that other requests are served
- * in between.
+ * Deletes a range that may be too large for one revision. A range that fits is deleted atomically; a larger one is
+ * deleted in batches, in key order. Each batch is a separate revision, so that other requests are served in between.
  */
 import { KvdError } from '@kvd/protocol';
 import type { KeyRange } from './bytes.js';
@@ -9,10 +8,10 @@ import type { MutationOptions } from './options.js';
 import type { Reads } from './reads.js';
 import type { DeleteResult } from './results.js';
 
-/** Highest number of keys that a cluster deletes as one revision. */
+/** The maximum number of keys that a cluster deletes in one revision. */
 const WHOLE_KEYS_MAX = 100_000;
 const PART_KEYS = 10_000;
-/** Factor by which parts are made smaller when one holds too many bytes. */
+/** The factor by which the batch size is reduced when a batch has too many bytes. */
 const SHRINK = 8;
 
 export interface PartsToDelete {
@@ -20,13 +19,13 @@ export interface PartsToDelete {
   readonly options: MutationOptions;
   /** Deletes a range as one revision. */
   readonly deleteAtOnce: (range: KeyRange) => Promise<DeleteResult>;
-  /** Called after each part with the total that is deleted so far. */
+  /** Called after each batch with the running total. */
   readonly onPart: (deletedSoFar: DeleteResult) => void;
 }
 
 /**
- * @throws KvdError With `outcome` 'unknown' once a part was deleted; the message then says how many keys are
- *   gone.
+ * @throws KvdError With `outcome` 'unknown' once a batch has been deleted; the message then gives the number of deleted
+ *   keys.
  */
 export async function deleteInParts(reads: Reads, parts: PartsToDelete): Promise<DeleteResult> {
   const { range, deleteAtOnce } = parts;

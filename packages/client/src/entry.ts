@@ -1,20 +1,20 @@
-/** An entry as programs see it. */
+/** The key-value entry type of the public API. */
 import { type Entry as WireEntry, reasonOf } from '@kvd/protocol';
 import { copyBytes, utf8 } from './bytes.js';
 
-/** A value of the cluster: bytes, which may be read as text or JSON. */
+/** A stored value: bytes that can also be read as text or JSON. */
 export interface Value {
   readonly value: Uint8Array;
   /** The value as UTF-8 text. */
   readonly text: () => string;
   /**
-   * The value as JSON.parse() reads it. Nothing checks that it is a T.
-   * @throws SyntaxError The value is no JSON. The message says where it is from.
+   * The value parsed with JSON.parse(). It is not validated against T.
+   * @throws SyntaxError The value is not valid JSON. The message identifies the value.
    */
   readonly json: <T = unknown>() => T;
 }
 
-/** `where` names the value in messages. */
+/** `where` identifies the value in error messages. */
 export function toValue(value: Uint8Array, where: string): Value {
   return { value, text: () => utf8(value), json: () => parseValue(value, where) };
 }
@@ -29,25 +29,24 @@ export function parseValue<T>(value: Uint8Array, where: string): T {
 
 /** A key with its value, as it was at some revision. */
 export class Entry implements Value {
-  /** The key as UTF-8 text. Bytes that are not valid UTF-8 show as U+FFFD; keyBytes has them as they are. */
+  /** The key as UTF-8 text. Bytes that are not valid UTF-8 appear as U+FFFD; keyBytes has the raw bytes. */
   readonly key: string;
   /** The key as bytes. */
   readonly keyBytes: Uint8Array;
-  /** The value as bytes. Empty when only keys were asked for. */
+  /** The value as bytes. Empty if only keys were requested. */
   readonly value: Uint8Array;
   /** Revision that created the key. A key that was deleted and put again has a new one. */
   readonly createRevision: number;
   /** Revision that wrote this value. */
   readonly modRevision: number;
-  /** 1 for a key just created, and one more with every put. */
+  /** 1 for a newly created key; incremented by every put. */
   readonly version: number;
-  /** Id of the lease that the key belongs to; 0: none. */
+  /** The id of the lease that the key is attached to, or 0 for none. */
   readonly lease: number;
 
-  /** `key`: the key as text, where that is known. */
+  /** `key`: the key as a string, if the caller already has it. */
   constructor(entry: WireEntry, key = utf8(entry.key)) {
-    // Copies: the decoder's bytes are views on a whole frame, which would stay in memory as long as the
-    // entry.
+    // Copy the bytes: the decoder returns views of a whole frame, which would stay in memory as long as the entry.
     this.keyBytes = copyBytes(entry.key);
     this.key = key;
     this.value = copyBytes(entry.value);

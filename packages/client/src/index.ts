@@ -1,5 +1,5 @@
 /**
- * @kvd/client: use a kvd cluster from TypeScript.
+ * @kvd/client: the TypeScript client for a kvd cluster.
  *
  *     import { connect } from '@kvd/client';
  *     const kv = await connect({ endpoints: ['127.0.0.1:15000', '127.0.0.1:15001'] });
@@ -8,7 +8,7 @@
  *     console.log(entry?.text());
  *     await kv.close();
  *
- * The manual is docs/CLIENT.md; packages/client/examples has programs to begin from.
+ * The manual is docs/CLIENT.md; packages/client/examples has example programs.
  */
 export {
   type AddDone,

@@ -1,7 +1,8 @@
 /**
- * Leases: keys that are deleted together unless somebody keeps the lease alive. The cluster counts a lease's
- * time on its own clock, which never runs faster than this one. The client counts from before it sent the
- * request. So a lease never ends in the cluster while the client still believes in it.
+ * Leases. A lease has a time to live (TTL) that a client keeps renewing; when it expires, its keys are deleted
+ * together. The cluster measures the TTL on its own clock, which never runs faster than the client's. The client
+ * measures it from before it sent the request. A lease therefore never expires in the cluster while the client still
+ * considers it valid.
  */
 import {
   checkLease,
@@ -22,16 +23,16 @@ import { asDeleted, type DeleteResult } from './results.js';
 import { TIMER_MS_MAX } from './timeouts.js';
 
 export interface GrantOptions extends MutationOptions {
-  /** Time in ms that the lease lives without being kept alive: 100 ms to 366 days. */
+  /** The TTL in ms: how long the lease lasts without a keep-alive. From 100 ms to 366 days. */
   readonly ttlMs: number;
   /**
-   * Keeps the lease alive in the background, at every third of its time, until it is revoked or the client is
-   * closed. Default: false.
+   * Renews the lease in the background, every third of its TTL, until it is revoked or the client is closed. Default:
+   * false.
    */
   readonly keepAlive?: boolean;
-  /** The id that the lease gets, from 1 to 2^53 - 1, or to 2^63 - 1 as a bigint. Default: the cluster's choice. */
+  /** The id to give the lease, from 1 to 2^53 - 1, or to 2^63 - 1 as a bigint. Default: chosen by the cluster. */
   readonly id?: number | bigint;
-  /** Only with an id: time in ms until the lease ends unless it is kept alive. Default: `ttlMs`. */
+  /** Only with an id: the remaining TTL in ms, after which the lease expires unless it is renewed. Default: `ttlMs`. */
   readonly leftMs?: number;
 }
 
@@ -39,37 +40,37 @@ export interface GrantOptions extends MutationOptions {
 export interface LeaseStatus {
   readonly id: number;
   readonly ttlMs: number;
-  /** Time left in ms, on the cluster's clock. 0: about to end. */
+  /** The remaining TTL in ms, on the cluster's clock. 0 means that the lease is about to expire. */
   readonly remainingMs: number;
-  /** The lease's keys, as far as they fit 1 MiB. Empty in a list of leases. */
+  /** The keys attached to the lease, as many as fit in 1 MiB. Empty in a list of leases. */
   readonly keys: readonly Uint8Array[];
 }
 
 const SHARE = 3;
-/** Pause before a keep-alive that failed is sent again, if it is less than a third of the lease's time. */
+/** The delay before a failed keep-alive is retried, capped at a third of the TTL. */
 const RETRY_MS = 1_000;
-/** A timer that is late by this share of a lease's time, and at least by so many ms, shows that the process was blocked. */
+/**
+ * A timer that is late by this fraction of the TTL, and by at least this many ms, indicates that the process was
+ * blocked.
+ */
 const BLOCKED_SHARE = 0.1;
 const BLOCKED_MS_MIN = 50;
 
 /** A lease that was granted to this client. */
 export class Lease {
-  /**
-   * Fires when the lease was not kept alive in time, so that it has ended or may have. Does not fire on
-   * revoke().
-   */
+  /** Fires when the lease was not renewed in time, so that it has expired or may have. Does not fire on revoke(). */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   private expiry: NodeJS.Timeout | null = null;
   private keeper: NodeJS.Timeout | null = null;
   private isOver = false;
-  /** Set while revoke() waits for its answer: the lease is not kept alive then. */
+  /** Set while revoke() is in flight. No keep-alives are sent during that time. */
   private isEnding = false;
   /** Why keep-alives have failed since the last one that succeeded. */
   private lastError: unknown;
-  /** When the next keep-alive is due. Undefined: none is waiting. */
+  /** When the next keep-alive is due, or undefined if none is scheduled. */
   private keepAliveDueMs: number | undefined;
-  /** By how much a keep-alive was late since the last one that succeeded. */
+  /** The longest delay of a keep-alive since the last successful one. */
   private lateMs = 0;
 
   /** @internal */
@@ -87,8 +88,8 @@ export class Lease {
   }
 
   /**
-   * Gives the lease its whole time again.
-   * @throws KvdError KVD_LEASE_NOT_FOUND: it has ended
+   * Renews the lease, resetting it to its full TTL.
+   * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired or was revoked
    */
   async keepAliveOnce(options?: OperationOptions): Promise<void> {
     const sentMs = this.leases.now();
@@ -104,9 +105,9 @@ export class Lease {
   }
 
   /**
-   * Ends the lease and deletes its keys, as one revision. If that fails with outcome 'not-done' the lease
-   * goes on as before; with 'unknown' it is no longer kept alive.
-   * @throws KvdError KVD_LEASE_NOT_FOUND: it has ended
+   * Revokes the lease and deletes its keys, as one revision. If that fails with outcome 'not-done', the lease continues
+   * as before; with 'unknown', it is no longer kept alive.
+   * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired or was revoked
    */
   async revoke(options?: MutationOptions): Promise<DeleteResult> {
     this.isEnding = true;
@@ -126,7 +127,7 @@ export class Lease {
     }
   }
 
-  /** Stops keeping the lease alive in the background. It ends when its time is over. */
+  /** Stops renewing the lease in the background. It expires at the end of its TTL. */
   stopKeepAlive(): void {
     checkNoOptions('stopKeepAlive', arguments[0]);
     this.isKept = false;
@@ -156,7 +157,7 @@ export class Lease {
     this.lost.abort(cause === undefined ? error : withCause(error, cause));
   }
 
-  /** @internal Checks whether the time is over. Timers can be late, as after this process was stopped. */
+  /** @internal Checks whether the TTL has elapsed. Timers can be late, as after this process was suspended. */
   checkTime(): void {
     const nowMs = this.leases.now();
     this.lateMs = Math.max(this.lateMs, nowMs - (this.keepAliveDueMs ?? this.heldUntilMs));
@@ -207,7 +208,7 @@ export class Lease {
   }
 }
 
-/** `kv.lease`: grants, lists and ends leases. Every method rejects as KvdClient describes. */
+/** `kv.lease`: grants, lists and revokes leases. Every method rejects as described for KvdClient. */
 export class Leases {
   private readonly held = new Set<Lease>();
 
@@ -221,7 +222,7 @@ export class Leases {
     over.addEventListener('abort', () => this.end(over.reason as KvdError), { once: true });
   }
 
-  /** Grants a new lease. Its `id` goes into the options of puts. */
+  /** Grants a new lease. Pass its `id` in the options of a put to attach the key. */
   async grant(given: GrantOptions): Promise<Lease> {
     const { ttlMs, keepAlive = false, id: chosen, leftMs, ...options } = checkObject('grant', given);
     if (!Number.isSafeInteger(ttlMs)) throw bad(`ttlMs: ${ttlMs} is not a whole number of ms`);
@@ -239,30 +240,30 @@ export class Leases {
   }
 
   /**
-   * Gives a lease its whole time again and resolves with that time. It can be any client's lease.
-   * @throws KvdError KVD_LEASE_NOT_FOUND: it has ended, or never existed
+   * Renews a lease and resolves with its full TTL. The lease may belong to any client.
+   * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired, was revoked, or never existed
    */
   async keepAlive(id: number, options?: OperationOptions): Promise<{ readonly ttlMs: number }> {
     return this.caller.repeat({ type: 'lease-keep-alive', lease: checkLease(id) }, asLease, options);
   }
 
   /**
-   * Ends a lease and deletes its keys, as one revision. It can be any client's lease.
-   * @throws KvdError KVD_LEASE_NOT_FOUND: it has ended, or never existed
+   * Revokes a lease and deletes its keys, as one revision. The lease may belong to any client.
+   * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired, was revoked, or never existed
    */
   async revoke(id: number, options?: MutationOptions): Promise<DeleteResult> {
     return this.caller.mutate({ type: 'lease-revoke', lease: checkLease(id) }, asDeleted, options);
   }
 
-  /** Reads a lease with its keys. Resolves with undefined when it has ended, or never existed. */
+  /** Reads a lease with its keys. Resolves with undefined if it has expired, was revoked, or never existed. */
   async show(id: number, options?: ReadOptions): Promise<LeaseStatus | undefined> {
     const [status] = (await this.page(checkLease(id), 0, options)).leases;
     return status === undefined ? undefined : toStatus(status);
   }
 
   /**
-   * Lists all leases in the order of their ids, without their keys. Pages are read one after the other, so
-   * the list is not of one moment.
+   * Lists all leases in id order, without their keys. Pages are read one after another, so the list is not a consistent
+   * snapshot.
    */
   async *list(options?: ReadOptions): AsyncGenerator<LeaseStatus, void, void> {
     let after = 0;

@@ -8,26 +8,25 @@ export type { RangeOptions };
 /** Options of connect(). */
 export interface ConnectOptions {
   /**
-   * HOST:PORT of one or more replicas; http://HOST:PORT/ works, too. The client learns the addresses of the
-   * others from them. With one https://HOST:PORT it reaches all replicas by TLS.
+   * HOST:PORT of one or more replicas; http://HOST:PORT/ also works. The client discovers the other replicas from them.
+   * If any endpoint is https://HOST:PORT, it uses TLS for all replicas.
    */
   readonly endpoints: string | readonly string[];
   /**
-   * Reaches all replicas by TLS. `ca`, `cert` and `key` are PEM, or the paths of files, which are read again
-   * when they have changed. Default: TLS only if an endpoint begins with https://, with the CAs that Node.js
-   * trusts.
+   * Uses TLS for all replicas. `ca`, `cert` and `key` are PEM text or file paths; files are reloaded when they change.
+   * Default: TLS only if an endpoint begins with https://, with the CAs that Node.js trusts.
    */
   readonly tls?: TlsOptions;
-  /** Time for an operation in ms, retries included, unless the operation sets its own. Default: 5,000. */
+  /** The timeout of an operation in ms, including retries, unless the operation sets its own. Default: 5,000. */
   readonly timeoutMs?: number;
   /**
-   * Time in ms for the first replica to answer. Default: timeoutMs, not counting the time that a slow name
-   * service takes.
+   * How long to wait for the first replica to respond, in ms. Default: timeoutMs, not counting time spent in slow DNS
+   * lookups.
    */
   readonly connectTimeoutMs?: number;
   /**
-   * Fail as soon as every endpoint was tried. Default: false, and they are tried again until the time is over, since
-   * programs start beside their replicas.
+   * Fail as soon as every endpoint has been tried once. Default: false, in which case they are retried until the
+   * timeout, because applications often start at the same time as their replicas.
    */
   readonly failFast?: boolean;
   /** Consistency of reads that do not set their own. Default: 'linearizable'. */
@@ -35,25 +34,24 @@ export interface ConnectOptions {
   /** Name of this client in the replicas' logs. Default: 'kvd-client'. */
   readonly name?: string;
   /**
-   * The author of this client's changes, for the history; up to 256 bytes. Nothing checks it. Default: nobody is
-   * named.
+   * The author recorded in the history for this client's changes; up to 256 bytes. It is not verified. Default: none.
    */
   readonly principal?: string;
   /**
-   * Token of this client, `kvd_…`, or a function that returns the present one for each new connection.
-   * Default: none.
+   * The authentication token, `kvd_…`, or a function that returns the current token for each new connection. Default:
+   * none.
    */
   readonly token?: string | (() => string);
-  /** Highest number of operations that are sent and not answered. More wait in the queue. Default: 16,384. */
+  /** The maximum number of operations in flight. Further operations wait in the queue. Default: 16,384. */
   readonly inFlightMax?: number;
-  /** The bound of `inFlightMax` in bytes of keys and values. Default: 32 MiB. */
+  /** The in-flight limit in bytes of keys and values; see `inFlightMax`. Default: 32 MiB. */
   readonly inFlightBytesMax?: number;
   /**
-   * Highest number of operations that wait to be sent. One more is refused with KVD_OVERLOADED. Default:
+   * The maximum number of operations queued for sending. Further operations are rejected with KVD_OVERLOADED. Default:
    * 65,536.
    */
   readonly queueMax?: number;
-  /** The bound of `queueMax` in bytes of keys and values. Default: 64 MiB. */
+  /** The queue limit in bytes of keys and values; see `queueMax`. Default: 64 MiB. */
   readonly queueBytesMax?: number;
   /** Aborts connecting. */
   readonly signal?: AbortSignal;
@@ -61,17 +59,15 @@ export interface ConnectOptions {
 
 /** Options of every operation. */
 export interface OperationOptions {
-  /** Time for the operation in ms, retries included. Default: the client's timeoutMs. */
+  /** The timeout in ms, including retries. Default: the client's timeoutMs. */
   readonly timeoutMs?: number;
-  /**
-   * Stops waiting. A mutation that was already sent may still be done: it rejects with KVD_OUTCOME_UNKNOWN.
-   */
+  /** Aborts the wait. A mutation that was already sent may still be applied: it rejects with KVD_OUTCOME_UNKNOWN. */
   readonly signal?: AbortSignal;
 }
 
 /** Options of closing a client, a worker or a replicated object, and of stopping a replica. */
 export interface CloseOptions {
-  /** Time in ms after which it waits no longer for what is under way. Each method says what happens then. */
+  /** How long to wait for work in progress, in ms. Each method documents what happens after that. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -83,28 +79,28 @@ export interface MutationOptions extends OperationOptions {
   readonly reason?: string;
 }
 
-/** Conditions on one key. One that does not hold throws KVD_CONDITION_FALSE. */
+/** Conditions on one key (compare-and-swap). If one does not hold, the call throws KVD_CONDITION_FALSE. */
 export interface Conditions {
   /**
-   * What get() returned for this key: it must still be so. Undefined: the key must still be absent. So the presence of
-   * this option counts, not its value.
+   * The key must be unchanged since get() returned this entry. Undefined means that the key must still be absent, so
+   * the condition applies whenever this option is present, whatever its value.
    */
   readonly ifUnchanged?: Entry | undefined;
   /** The key must be absent. */
   readonly ifAbsent?: boolean;
-  /** This must be the key's modRevision; 0: the key must be absent. Undefined is no condition. */
+  /** The key's modRevision must equal this; 0 means that the key must be absent. Undefined sets no condition. */
   readonly ifRevision?: number;
 }
 
 export interface PutOptions extends MutationOptions, Conditions {
   /**
-   * Id of the lease that the key belongs to from now on. The key is deleted when the lease ends. Default:
-   * none, even if the key had one before.
+   * The id of the lease to attach the key to. The key is deleted when the lease expires or is revoked. Default: none,
+   * even if the key had a lease before.
    */
   readonly lease?: number;
   /**
-   * Leaves the key with the lease that it has, if any. Refused with KVD_LEVEL_TOO_LOW while a member of the
-   * cluster runs release 0.1.0. Default: false.
+   * Keeps the key attached to its current lease, if any. Rejected with KVD_LEVEL_TOO_LOW while a member of the cluster
+   * runs release 0.1.0. Default: false.
    */
   readonly keepLease?: boolean;
 }
@@ -112,15 +108,12 @@ export interface PutOptions extends MutationOptions, Conditions {
 /** Options of deleting a range. */
 export interface DeleteRangeOptions extends MutationOptions {
   /**
-   * Deletes a range of any size. One with more than 100,000 keys or 64 MiB is deleted in parts; each part is
-   * a revision of its own and has the whole timeout. Default: false, and such a range is refused with
+   * Deletes a range of any size. A range with more than 100,000 keys or 64 MiB is deleted in batches; each batch is a
+   * separate revision and gets the full timeout. Default: false, in which case such a range is rejected with
    * KVD_TOO_LARGE.
    */
   readonly inParts?: boolean;
-  /**
-   * Called after each part with the number of keys deleted so far. Not called when everything is deleted at
-   * once.
-   */
+  /** Called after each batch with the number of keys deleted so far. Not called if everything is deleted at once. */
   readonly onPart?: (soFar: { readonly revision: number; readonly deleted: number }) => void;
 }
 
@@ -144,9 +137,9 @@ export interface GetOptions extends ReadOptions {
 }
 
 export interface ScanOptions extends RangeOptions, GetOptions {
-  /** Highest number of entries. Default: all. */
+  /** The maximum number of entries. Default: all. */
   readonly limit?: number;
-  /** Leave the values out. Default: false. */
+  /** Omit the values. Default: false. */
   readonly keysOnly?: boolean;
   /** Begin with the last key. Default: false. */
   readonly reverse?: boolean;
@@ -162,7 +155,7 @@ export interface KeysOptions extends RangeOptions {
 export interface HistoryOptions extends KeysOptions, ReadOptions {
   /** First revision to read. Default: the oldest that is kept. */
   readonly fromRevision?: number;
-  /** Highest number of revisions. Default: all. */
+  /** The maximum number of revisions. Default: all. */
   readonly limit?: number;
 }
 
@@ -173,18 +166,18 @@ export interface WatchOptions extends KeysOptions {
    * that revision.
    */
   readonly fromRevision?: number;
-  /** Report with each event what the key held before. Default: false. */
+  /** Include the key's previous entry in each event. Default: false. */
   readonly previous?: boolean;
   /** Ends the watch without an error. A signal of AbortSignal.timeout() ends it with KVD_CLOSED. */
   readonly signal?: AbortSignal;
   /**
-   * Highest number of events that wait to be read. Beyond it the client stops fetching until the program has
-   * caught up. Default: 4,096.
+   * The maximum number of buffered events. Beyond it the client applies backpressure: it stops fetching until the
+   * application has caught up. Default: 4,096.
    */
   readonly buffer?: number;
   /**
-   * True: while nothing happens, batches() gives groups without events, which tell how far everything is known.
-   * Default: false.
+   * Enables progress notifications: while nothing changes, batches() yields empty batches that report the revision up
+   * to which all events have been delivered. Default: false.
    */
   readonly progress?: boolean;
 }

@@ -1,6 +1,6 @@
 /**
- * Asks what became of an operation whose answer was lost. Asking fences the operation: if it was not done
- * before, it never will be (PROTOCOL, "Exactly once").
+ * Queries the outcome of an operation whose response was lost. The query fences the operation: if it has not been
+ * applied yet, it never will be (PROTOCOL, "Exactly once").
  */
 import {
   checkOptionNames,
@@ -16,7 +16,7 @@ import type { OperationOptions } from './options.js';
 import { bad } from './checks.js';
 import { type OperationDone, toDone } from './txn.js';
 
-/** Result of an operation that was done. */
+/** The result of an operation that was applied. */
 export type AppliedResult =
   | { readonly type: 'put'; readonly revision: number }
   | { readonly type: 'deleted'; readonly revision: number; readonly deleted: number }
@@ -30,12 +30,12 @@ export type AppliedResult =
   | { readonly type: 'done' };
 
 /**
- * What became of an operation:
- * - applied: it was done, with this result.
- * - never: it was not done and never will be. For an Idempotency-Key this is certain only within an hour of
- *   the request, on the cluster's clock: later the key is forgotten, whatever was done.
- * - answered: its client has had the answer, which is forgotten.
- * - forgotten: its session is gone. It will not be done any more; whether it was done is not known.
+ * The outcome of an operation:
+ * - applied: it was applied, with this result.
+ * - never: it was not applied and never will be. For an Idempotency-Key this is certain only within an hour of the
+ *   request, on the cluster's clock: after that the key is discarded, whatever the outcome was.
+ * - answered: its client has received the response, which has since been discarded.
+ * - forgotten: its session is gone. It can no longer be applied; whether it was applied is unknown.
  */
 export type OperationOutcome =
   | { readonly status: 'applied'; readonly result: AppliedResult }
@@ -44,8 +44,8 @@ export type OperationOutcome =
   | { readonly status: 'forgotten' };
 
 /**
- * Names an operation: SESSION.SEQUENCE, as in `error.operationId` and in the history, or the Idempotency-Key
- * of an HTTP request.
+ * Identifies an operation: SESSION.SEQUENCE, as in `error.operationId` and in the history, or the Idempotency-Key of an
+ * HTTP request.
  */
 export type OperationName = string | { readonly idempotencyKey: Bytes };
 

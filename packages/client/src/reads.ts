@@ -33,20 +33,20 @@ import type {
 import { checkLimit, checkRevision, sharedOf } from './checks.js';
 import { WatchEvent } from './watch/watch-event.js';
 
-/** Entries in a page of a scan. Small, because a replica does nothing else while it makes one. */
+/** The number of entries per scan page. It is small because a replica does nothing else while it builds a page. */
 const SCAN_PAGE_ENTRIES = 512;
 
-/** What one revision did to the keys that were asked for. */
+/** The changes that one revision made to the requested keys. */
 export interface HistoryRevision {
   readonly revision: number;
-  /** Wall-clock time of the leader in ms since 1970. For people: nothing depends on it. */
+  /** The leader's wall-clock time in ms since 1970. For display only: nothing depends on it. */
   readonly wallMs: number;
-  /** Id of the operation, SESSION.SEQUENCE. Undefined for requests over HTTP and for the end of a lease. */
+  /** The operation id, SESSION.SEQUENCE. Undefined for HTTP requests and for lease expiry. */
   readonly operationId: string | undefined;
   readonly idempotencyKey: string | undefined;
-  /** The author of the change, as its client said. Empty: nobody was named. */
+  /** The author of the change, as supplied by its client. Empty if none was given. */
   readonly principal: string;
-  /** Why the change was made, as its client said. Empty: no reason was given. */
+  /** The reason for the change, as supplied by its client. Empty if none was given. */
   readonly reason: string;
   readonly events: readonly WatchEvent[];
 }
@@ -54,19 +54,22 @@ export interface HistoryRevision {
 /** A range that is read page by page, all at one revision. */
 interface Snapshot {
   range: KeyRange;
-  /** 0 until the first page says which. */
+  /** 0 until the first page determines it. */
   revision: number;
-  /** True if the revision is that of the first page. False if the program asked for it. */
+  /** True if the revision is that of the first page; false if the application specified it. */
   readonly isOwn: boolean;
   consistency: 'linearizable' | 'stale';
 }
 
-/** The conditions and bounds that each read keeps. It may share its options with a put that has a lease. */
+/**
+ * The condition and bound options that each kind of read honors. A read may share its options object with a put that
+ * has a lease.
+ */
 const GET = ['revision', 'lease', 'keepLease'];
 const COUNT = [...GET, ...RANGE_OPTIONS, 'reverse'];
 const SCAN = [...COUNT, 'limit'];
 const HISTORY = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'lease'];
-/** The most entries of a list without a limit. */
+/** The maximum number of entries that list() returns when no limit is given. */
 const LIST_MAX = 10_000;
 
 /** The lowest possible key. It is read when only the current revision is wanted. */
@@ -80,7 +83,7 @@ export class Reads {
     const revision = checkRevision('revision', options?.revision);
     const task = { type: 'get', consistency, key: ownedBytes(key), revision } as const;
     checkKey(task.key);
-    // The text of the key need not be made of its bytes again.
+    // Avoid decoding the key from its bytes again.
     const text = typeof key === 'string' ? key : undefined;
     return this.caller.submit(task, (response) => asEntry(response, text), options, GET);
   }
@@ -132,7 +135,10 @@ export class Reads {
     );
   }
 
-  /** Reads what `asked` says, and the revision of that. `shared`: options of a program, which may bind nothing. */
+  /**
+   * Reads all entries that `asked` selects, and the revision at which they were read. `shared`: the application's
+   * options, which must not include conditions or bounds.
+   */
   async all(asked: ScanOptions, shared?: ReadOptions): Promise<{ entries: Entry[]; revision: number }> {
     checkOptions(shared);
     const found = { entries: [] as Entry[], revision: 0 };
@@ -201,7 +207,7 @@ export class Reads {
       revision: checkRevision('fromRevision', options.fromRevision),
       index: 0,
     };
-    /** First part of a revision whose rest is on the next page. */
+    /** The first part of a revision that continues on the next page. */
     let begun: HistoryRevision | null = null;
     /**
      * The revision at which the first page was read. Later ones are left out, or the history might never end.
@@ -236,7 +242,7 @@ export class Reads {
     };
   }
 
-  /** Reads the next page, and moves `snapshot` behind it. */
+  /** Reads the next page, and advances `snapshot` past it. */
   private async page(
     snapshot: Snapshot,
     options: ReadOptions,

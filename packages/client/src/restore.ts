@@ -1,4 +1,4 @@
-/** Puts keys back as they were. restore.ts in `protocol` finds the changes, and says why that is safe. */
+/** Restores keys to an earlier state. restore.ts in `protocol` computes the changes, and explains why that is safe. */
 import {
   changedSince,
   checkOptions,
@@ -18,29 +18,29 @@ import type { MutationOptions } from './options.js';
 import type { Reads } from './reads.js';
 import type { Transact } from './txn.js';
 
-/** Give `key` or `prefix`, and `revision` or `at`. The time-out is for each step. */
+/** Specify `key` or `prefix`, and `revision` or `at`. The timeout applies to each step. */
 export interface RestoreOptions extends MutationOptions {
   readonly key?: Bytes;
   readonly prefix?: Bytes;
-  /** The keys become what they were after this revision. */
+  /** Restore the keys to their state as of this revision. */
   readonly revision?: number;
-  /** The keys become what they were at this time: a Date, or ms since 1970. */
+  /** Restore the keys to their state at this time: a Date, or ms since 1970. */
   readonly at?: Date | number;
   /** Change nothing, and list what would be changed. Default: false. */
   readonly dryRun?: boolean;
-  /** Do nothing if one of the keys was changed after this revision. A dry run tells which revision it has seen. */
+  /** Do nothing if any of the keys was changed after this revision. A dry run reports the revision that it read. */
   readonly ifUnchangedSince?: number;
-  /** Take several transactions if one is not enough. Default: false, and KVD_TOO_LARGE is thrown. */
+  /** Use several transactions if one is not enough. Default: false, in which case KVD_TOO_LARGE is thrown. */
   readonly inParts?: boolean;
 }
 
 export interface RestoreResult extends Readonly<RestoreCounts> {
-  /** The revision of the last transaction. After a dry run, the one that it has seen. */
+  /** The revision of the last transaction. After a dry run, the revision that it read. */
   readonly revision: number;
   readonly transactions: number;
   /** The revision of the state that was compared with the past. */
   readonly ifUnchangedSince: number;
-  /** Only after a dry run: each key with the entry that it would get back, and the one that it has. */
+  /** Only after a dry run: each key with the entry that would be restored, and its current entry. */
   readonly changes: readonly {
     readonly type: 'put' | 'delete';
     readonly key: string;
@@ -49,13 +49,13 @@ export interface RestoreResult extends Readonly<RestoreCounts> {
   }[];
 }
 
-/** What kvctl does differently. */
+/** Overrides that kvctl uses. */
 export interface RestoreWays {
-  /** The entries to put back, instead of those in the cluster's history. */
+  /** The entries to restore, instead of those in the cluster's history. */
   readonly past?: AsyncIterable<WireEntry> | undefined;
-  /** True if they are of another cluster, whose leases are other leases. */
+  /** True if the entries come from another cluster, whose lease ids refer to different leases. */
   readonly isForeign?: boolean;
-  /** Called with the keys of each transaction, after it. A dry run then lists none. */
+  /** Called after each transaction with its keys. If this is set, a dry run does not list the changes. */
   readonly onPart?: (keys: readonly KeyToRestore[]) => Promise<void> | void;
 }
 
@@ -79,7 +79,7 @@ export async function restoreWith(
     at === undefined
       ? checkRevision('revision', options.revision)
       : (await kv.revisionAt(at, shared)).revision;
-  // A read takes revision 0 for the present.
+  // A read interprets revision 0 as the current revision.
   if (wanted === 0 && past === undefined) throw bad('nothing had been stored yet then');
   const since = ifUnchangedSince ?? (await kv.revision(shared));
 
@@ -141,7 +141,7 @@ function toChange({ key, past, present }: KeyToRestore): RestoreResult['changes'
   return { type: past === null ? 'delete' : 'put', key: utf8(key), entry, previous };
 }
 
-/** A token may not put keys under a lease of somebody else. */
+/** A token may not attach keys to another token's lease. */
 function unlessForbidden(error: unknown): undefined {
   if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
 }

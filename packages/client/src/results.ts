@@ -1,4 +1,4 @@
-/** What mutations resolve with, and how it is read from a replica's response. */
+/** The result types of mutations, and the functions that extract them from a replica's response. */
 import type { Response } from '@kvd/protocol';
 import { unexpected } from './dispatch/caller.js';
 import { toDone, type TxnResult } from './txn.js';
@@ -9,8 +9,7 @@ export interface PutResult {
 }
 
 /**
- * Result of a deletion. `deleted` is the number of keys that were there; with 0, `revision` is the current
- * one.
+ * The result of a deletion. `deleted` is the number of keys deleted; if it is 0, `revision` is the current revision.
  */
 export interface DeleteResult {
   readonly revision: number;

@@ -1,9 +1,9 @@
-/** Bounds how long something is waited for. */
+/** Helpers for waiting with a timeout. */
 
-/** The longest time that a timer can take. */
+/** The longest delay that a timer supports. */
 export const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** Resolves with true as soon as `work` has settled, or with false after `timeoutMs`. The work goes on then. */
+/** Resolves with true as soon as `work` has settled, or with false after `timeoutMs`. The work is not cancelled. */
 export async function settlesWithin(work: Promise<unknown>, timeoutMs: number): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<boolean>((resolve) => {

@@ -35,7 +35,7 @@ export const compare = refusingOptions({
   createRevision: ofNumber('create-revision'),
   modRevision: ofNumber('mod-revision'),
   lease: ofNumber('lease'),
-  /** The key is as get() returned it: `seen` is its entry, or undefined if it was absent. */
+  /** The key is unchanged since get() returned it: `seen` is its entry, or undefined if it was absent. */
   unchanged(key: Bytes, seen: Entry | undefined): Compare {
     if (seen === undefined) return compare.absent(key);
     // An entry may have been through JSON or structuredClone().
@@ -48,7 +48,10 @@ export const compare = refusingOptions({
   },
 } as const);
 
-/** Conditions have no options, so a program must not believe that one such as `{ prefix: true }` counts. */
+/**
+ * Conditions take no options. Rejects them, so that a caller does not assume that one such as `{ prefix: true }` has an
+ * effect.
+ */
 function refusingOptions<Builders extends Record<string, (...given: never[]) => Compare>>(
   builders: Builders,
 ): Builders {
@@ -86,7 +89,7 @@ export interface GetDone {
   readonly entry: Entry | undefined;
 }
 
-/** What a program gets in place of a result on the wire. */
+/** Maps a wire-format result to the type that the application receives. */
 type Done<Result> = Result extends { readonly type: 'entry' } ? GetDone : Result;
 
 /** Result of one operation of a transaction. */
@@ -100,9 +103,9 @@ type ResultsOf<Operations extends readonly TxnOperation[]> = {
 };
 
 /**
- * Result of a transaction. `succeeded` says whether all conditions held; `results` are those of the `then`
- * operations if so, else of the `else` operations. `revision` is the one that the transaction made, or the
- * current one when it changed nothing.
+ * The result of a transaction. `succeeded` is true if all conditions held; `results` are then those of the `then`
+ * operations, and otherwise those of the `else` operations. `revision` is the revision that the transaction created, or
+ * the current one if it changed nothing.
  */
 export type TxnResult<
   Then extends readonly TxnOperation[] = readonly TxnOperation[],
@@ -136,16 +139,13 @@ export class TxnBuilder<
     private readonly failure: Else,
   ) {}
 
-  /**
-   * Adds conditions. All must hold for the `then` operations to be done. Without conditions they are always
-   * done.
-   */
+  /** Adds conditions. The `then` operations run only if all conditions hold. Without conditions they always run. */
   if(...compares: readonly Compare[]): TxnBuilder<Then, Else> {
     for (const each of compares) checkObject('if', each);
     return new TxnBuilder(this.run, [...this.compares, ...compares], this.success, this.failure);
   }
 
-  /** Adds operations to do, in this order, when all conditions hold. */
+  /** Adds operations that run, in this order, if all conditions hold. */
   // `then` is the best name here. A builder that is awaited by mistake throws below.
   // oxlint-disable-next-line unicorn/no-thenable
   then<const More extends readonly TxnOperation[]>(
@@ -157,7 +157,7 @@ export class TxnBuilder<
     return new TxnBuilder(this.run, this.compares, [...this.success, ...operations], this.failure);
   }
 
-  /** Adds operations to do, in this order, when a condition does not hold. */
+  /** Adds operations that run, in this order, if any condition does not hold. */
   else<const More extends readonly TxnOperation[]>(
     ...operations: More
   ): TxnBuilder<Then, [...Else, ...More]> {
@@ -165,13 +165,12 @@ export class TxnBuilder<
   }
 
   /**
-   * Runs the transaction: one branch, completely or not at all, as one revision. Rejects as every mutation
-   * does (see KvdClient), and with
-   * - KVD_LEASE_NOT_FOUND: a put names a lease that has ended,
-   * - KVD_NOT_AN_INTEGER: an add meets a value that is not a decimal number of 64 bits, or the sum would not
-   *   be,
-   * - KVD_TOO_LARGE: there are more than 1,024 conditions or operations, more than 1.5 MiB in all, or the
-   *   gets return more than 1 MiB (64 KiB where the transaction can change something).
+   * Commits the transaction: applies one branch atomically, as one revision. Rejects like every mutation (see
+   * KvdClient), and also with:
+   * - KVD_LEASE_NOT_FOUND: a put refers to a lease that has expired or was revoked.
+   * - KVD_NOT_AN_INTEGER: an add finds a value that is not a 64-bit decimal integer, or the sum would overflow.
+   * - KVD_TOO_LARGE: there are more than 1,024 conditions or operations, or more than 1.5 MiB in total, or the gets
+   *   return more than 1 MiB (64 KiB if the transaction can change something).
    */
   async commit(options?: MutationOptions): Promise<TxnResult<Then, Else>> {
     const { compares, success, failure } = this;

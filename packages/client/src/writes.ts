@@ -1,6 +1,6 @@
 /**
- * Mutations. A put or delete without conditions is sent as a command of its own, which is the fastest way.
- * One with conditions is sent as a transaction.
+ * Mutations. An unconditional put or delete is sent as a standalone command, which is the fast path. A conditional one
+ * is sent as a transaction.
  */
 import {
   checkKey,
@@ -32,7 +32,10 @@ import { compare, op, type Transact, TxnBuilder, type TxnResult } from './txn.js
 export type KeyOrPrefix = Bytes | { readonly prefix: Bytes };
 
 const CONDITIONS = ['ifUnchanged', 'ifAbsent', 'ifRevision'];
-/** A deletion leaves no key that a lease could be of, so it may share its options with a put. */
+/**
+ * A deletion leaves no key to attach to a lease, so it accepts the lease options and may share its options object with
+ * a put.
+ */
 const LEASE = ['lease', 'keepLease'];
 
 export class Writes {
@@ -67,7 +70,7 @@ export class Writes {
   async deleteRange(range: RangeOptions, given: DeleteRangeOptions = {}): Promise<DeleteResult> {
     const whole = toDeleteRange(checkObject('range', range));
     checkOptions(checkObject('options', given), LEASE);
-    // A reason or a time-out beside the bounds counts, too.
+    // A reason or timeout given in the same object as the bounds also applies.
     const options = { ...(range as DeleteRangeOptions), ...given };
     const { inParts, onPart = () => {} } = options;
     if (typeof onPart !== 'function') throw bad('onPart: a function is expected');

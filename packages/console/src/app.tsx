@@ -1,4 +1,4 @@
-/** The frame of the page: its header, who uses it, its notices, and the view that the address names. */
+/** The console's application shell: the header, the login form, page-wide notices, and the view selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { asked, reach } from './api/call.js';
@@ -109,7 +109,7 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
   );
 }
 
-/** Asks for a token, where the cluster wants one. */
+/** The login form, shown if the cluster requires a token. */
 function LogIn({ refusal }: { readonly refusal: string }) {
   const text = useSignal('');
   return (
@@ -132,7 +132,7 @@ function LogIn({ refusal }: { readonly refusal: string }) {
   );
 }
 
-// What the reader must know on every page: that what it shows is old, or comes from another replica than before.
+// Notices shown on every view: the data is stale, or now comes from a different replica.
 
 function Notices() {
   if (reach.value === 'foreign')
@@ -152,7 +152,9 @@ function Notices() {
   );
 }
 
-/** Without a majority nothing is certain. The reader sees what one replica has, and what helps. */
+/**
+ * Without a quorum, data may be stale. Explains that the page shows one replica's local state, and suggests a remedy.
+ */
 function Old() {
   const alarm = problems.value.find(({ severity }) => severity === 'alarm');
   return (
@@ -168,7 +170,10 @@ function Old() {
   );
 }
 
-/** Where the browser does not keep the page, the reader loads it from another replica. */
+/**
+ * Reports a failover to another replica. If the browser has not cached the page, it links to that replica for
+ * reloading.
+ */
 function MovedOn() {
   const isBack = replicas.value.get(servedBy.value)?.silent === false;
   const { view, query } = route.value;
@@ -188,9 +193,9 @@ function MovedOn() {
   );
 }
 
-/** Tells the users of screen readers that the leader is lost, and who leads next. */
+/** Announces leader loss and leader changes to screen readers. */
 function Announcer() {
-  // Who is no admin hears only what the replica that he asks knows.
+  // Non-admins see only the status reported by the current endpoint.
   const leader =
     (isAdmin.value ? leadership.value : replicas.value.get(askedId.value)?.last.status)?.leader ?? 0;
   return (

@@ -1,4 +1,4 @@
-/** The parts of the console that the playground shows, too. The console itself begins in main.tsx. */
+/** The console components that the playground reuses. The console's own entry point is main.tsx. */
 export { HelpBubble } from './parts/help.js';
 export { ThemeButton } from './parts/theme.js';
 export { Picture } from './protocol/picture.js';

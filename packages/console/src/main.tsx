@@ -1,4 +1,4 @@
-/** The console: the page that every replica serves. */
+/** Entry point of the web console, which every replica serves. */
 import { render } from 'preact';
 import { App } from './app.js';
 import { keepPage } from './reload/keep-page.js';

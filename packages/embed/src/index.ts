@@ -1,5 +1,5 @@
 /**
- * kvd/replica: a replica of a cluster inside your own program.
+ * kvd/replica: embeds a replica of a cluster in your own program.
  *
  *     import { startReplica } from 'kvd/replica';
  *     const replica = await startReplica({ data: 'data/kvd' });

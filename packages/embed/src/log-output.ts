@@ -1,4 +1,4 @@
-/** Takes what the process of a replica writes to stderr: to a function, to a file, or nowhere. Keeps the end of it. */
+/** Routes the stderr of the replica process to a callback or a file, or discards it. Retains the last lines. */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import type { Readable } from 'node:stream';
 import type { LogTarget } from './options.js';
@@ -8,7 +8,7 @@ const TAIL_BYTES = 4_096;
 
 export class LogOutput {
   readonly #target: LogTarget | undefined;
-  /** The file to write to; null: the lines come through this program. */
+  /** The log file, or null if the output is piped through this process. */
   readonly #fd: number | null;
   #tail: string[] = [];
 
@@ -18,7 +18,7 @@ export class LogOutput {
     this.#fd = typeof target === 'string' ? openSync(target, 'a+', 0o600) : null;
   }
 
-  /** The stderr of the process. It writes to a file itself, so that its last words are there, too. */
+  /** The child's stderr. The child writes to a log file directly, so its final lines reach the file too. */
   get stderr(): number | 'pipe' {
     return this.#fd ?? 'pipe';
   }
@@ -35,7 +35,7 @@ export class LogOutput {
     });
   }
 
-  /** The last lines, or an empty text. */
+  /** The last lines of the log, or an empty string. */
   tail(): string {
     if (this.#fd === null) return this.#tail.join('\n');
     const { size } = fstatSync(this.#fd);

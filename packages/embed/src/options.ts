@@ -1,101 +1,122 @@
-/** The options of startReplica(). Those of `kvd` are named and described here; @kvd/kvd checks and reads them. */
+/** The options of startReplica(). Those shared with `kvd` are documented here; @kvd/kvd validates and parses them. */
 
-/** Addresses by the number of the replica, or the same as text: `1=10.0.0.1:15000,2=10.0.0.2:15000`. */
+/** Addresses by replica id, or the same as a string: `1=10.0.0.1:15000,2=10.0.0.2:15000`. */
 type ByReplica = Readonly<Record<number, string>> | string;
 type List = readonly string[] | string;
 
-/** The options of `kvd`. docs/CONFIGURATION.md says more about them. */
+/** The options of `kvd`. See docs/CONFIGURATION.md for details. */
 export interface KvdSettings {
-  /** The directory of the data. It is made if it does not exist. One replica at a time can use it. */
+  /** The data directory. It is created if it does not exist. Only one replica can use it at a time. */
   readonly data: string;
-  /** The number of this replica, unique in the cluster. Default: as in the directory, and 1 for one that is alone. */
+  /**
+   * The replica id, unique in the cluster. Default: the id stored in the data directory, or 1 for a standalone replica.
+   */
   readonly id?: number;
   /**
-   * The members that found a cluster together: `{ 1: '10.0.0.1:15000', 2: … }`. The address of a witness ends in
-   * `/witness`. Later starts only take addresses from it.
+   * The founding members that bootstrap a cluster together: `{ 1: '10.0.0.1:15000', 2: … }`. The address of a witness
+   * ends in `/witness`. On later starts, only the addresses are used.
    */
   readonly peers?: ByReplica;
   /**
-   * HOST:PORT of replicas whose cluster this one joins. It waits until it is made a member, with `kvctl member add`. An
-   * empty directory never founds a cluster then.
+   * HOST:PORT of replicas of an existing cluster to join. The replica waits until it is added with `kvctl member add`.
+   * With this option, an empty directory never bootstraps a new cluster.
    */
   readonly join?: List;
-  /** HOST:PORT to bind. Default: its own address in `peers`; without one, no port is opened. */
+  /** HOST:PORT to bind. Default: the replica's own address in `peers`. If there is none, no port is opened. */
   readonly listen?: string;
-  /** HOST:PORT where others reach it. Default: its own address in `peers`, or else `listen`. */
+  /** HOST:PORT advertised to peers and clients. Default: the replica's own address in `peers`, or else `listen`. */
   readonly advertise?: string;
-  /** HOST:PORT to serve the etcd v3 API on, too. */
+  /** HOST:PORT on which to also serve the etcd v3 API. */
   readonly etcd?: string;
-  /** HOST:PORT where clients of the etcd API reach it. Default: `etcd`. */
+  /** HOST:PORT advertised to clients of the etcd API. Default: `etcd`. */
   readonly etcdAdvertise?: string;
-  /** Where to reach other replicas instead, as through a proxy or a tunnel. */
+  /** Overrides the addresses used to connect to other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: ByReplica;
-  /** Further host names that browsers and programs on this machine may use for the replica. */
+  /** Additional host names that browsers and programs on this machine may use for the replica. */
   readonly allowHost?: List;
-  /** URLs of pages that may use this replica from a browser. */
+  /** Origins (URLs) of web pages that may use this replica from a browser (CORS). */
   readonly allowOrigin?: List;
-  /** A PEM file with the certificate of this replica. It speaks TLS then. */
+  /** A PEM file with the certificate of this replica. Enables TLS. */
   readonly tlsCert?: string;
-  /** A PEM file with the key of the certificate. */
+  /** A PEM file with the private key of the certificate. */
   readonly tlsKey?: string;
   /** A PEM file with the CA of the cluster. */
   readonly tlsCa?: string;
-  /** A PEM file with the certificates that are revoked. */
+  /** A PEM file with the certificate revocation list (CRL). */
   readonly tlsCrl?: string;
-  /** `accept` also takes connections without TLS, while a cluster is moved. Default: `require`, with a certificate. */
+  /**
+   * `accept` also allows connections without TLS, for migrating a cluster. Default: `require` if a certificate is
+   * given.
+   */
   readonly tls?: 'require' | 'accept';
-  /** Must clients show a certificate of the CA? Default: `optional`. */
+  /** Whether clients must present a certificate issued by the CA (mutual TLS). Default: `optional`. */
   readonly tlsClients?: 'optional' | 'required';
-  /** Vote, but keep no keys and never lead. It counts only when the directory is made. Default: false. */
+  /**
+   * Run as a witness, which votes but stores no keys and never leads. Takes effect only when the data directory is
+   * created. Default: false.
+   */
   readonly witness?: boolean;
   /** How members that lost their disk are readmitted: `manual` waits for `kvctl member readmit`. Default: `auto`. */
   readonly readmit?: 'auto' | 'manual';
-  /** For how many days the history is kept, unless `kvctl compact` has set something else. Default: 7. */
+  /** History retention in days, unless overridden by `kvctl compact`. Default: 7. */
   readonly historyDays?: number;
-  /** At most this many MiB of it are kept, and as many of what programs write below `kvd/`. Default: 512. */
+  /**
+   * The maximum size of the retained history in MiB. The system keyspace (`kvd/`) has a separate limit of the same
+   * size. Default: 512.
+   */
   readonly historyMib?: number;
-  /** The least important lines that are logged. Default: `info`. */
+  /** The minimum level that is logged. Default: `info`. */
   readonly logLevel?: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent';
-  /** For tests: keep no reserve on the disk, and remove the data when the replica ends. Default: false. */
+  /** For tests: reserve no disk space, and delete the data when the replica exits. Default: false. */
   readonly ephemeral?: boolean;
-  /** Log who reads which keys. Default: false. */
+  /** Log which client reads which keys. Default: false. */
   readonly logReads?: boolean;
-  /** The ticks in which time is counted, in ms. Default: half of `heartbeatMs`, at most 50. */
+  /** The tick interval in ms, the unit in which time is counted. Default: half of `heartbeatMs`, at most 50. */
   readonly tickMs?: number;
-  /** Time between two heartbeats of a leader in ms. Default: a quarter of `electionTimeoutMs`, at most 100. */
+  /** The leader's heartbeat interval in ms. Default: a quarter of `electionTimeoutMs`, at most 100. */
   readonly heartbeatMs?: number;
   /** How long a leader may be silent before another one is elected, in ms. Default: 400. */
   readonly electionTimeoutMs?: number;
-  /** After being much slower than others for this many ms, a leader hands over. 0: never. Default: 5,000. */
+  /**
+   * A leader that has been much slower than the others for this many ms transfers leadership. 0: never. Default: 5,000.
+   */
   readonly slowLeaderMs?: number;
-  /** The votes that choose a value. It counts only when the cluster is founded. Default: a majority. */
+  /**
+   * The number of votes needed to choose a value. Takes effect only when the cluster is founded. Default: a majority.
+   */
   readonly acceptQuorum?: number;
-  /** After how many slots new members count. It counts only when the cluster is founded. Default: 256. */
+  /**
+   * The number of slots after which a membership change takes effect. Used only when the cluster is founded. Default:
+   * 256.
+   */
   readonly alpha?: number;
-  /** Slots that are proposed at the same time. Default: 8. */
+  /** The number of slots that may be proposed concurrently. Default: 8. */
   readonly inFlightSlots?: number;
-  /** The most bytes of commands in a slot. Default: 1 MiB. */
+  /** The maximum total size of the commands in one slot, in bytes. Default: 1 MiB. */
   readonly batchBytes?: number;
-  /** The most commands in a slot. Default: 4,096. */
+  /** The maximum number of commands in one slot. Default: 4,096. */
   readonly batchCommands?: number;
-  /** Applied slots that the log keeps. Default: 10,000. */
+  /** The number of applied slots that the log retains. Default: 10,000. */
   readonly snapshotSlots?: number;
-  /** For tests: the probability that a role fails, at each try. Default: 0. */
+  /** For tests (fault injection): the probability that a role fails in each interval. Default: 0. */
   readonly chaosFailRate?: number;
-  /** Time between two such tries in ms. Default: 1,000. */
+  /** The fault injection interval in ms. Default: 1,000. */
   readonly chaosIntervalMs?: number;
-  /** How long a role is down then, in ms. Default: 1,000. */
+  /** How long a failed role stays down, in ms. Default: 1,000. */
   readonly chaosDownMs?: number;
-  /** The roles that fail. Default: `acceptor`. */
+  /** The roles that may fail. Default: `acceptor`. */
   readonly chaosRoles?: List;
-  /** The seed of these failures, to repeat them. Default: random. */
+  /** The random seed for fault injection, to make it reproducible. Default: random. */
   readonly chaosSeed?: number;
 }
 
-/** The path of a file, to which lines are added, or a function that gets each line without its end. */
+/** The path of a file to append to, or a function that receives each line without its line ending. */
 export type LogTarget = string | ((line: string) => void);
 
 export interface ReplicaOptions extends KvdSettings {
-  /** Where the replica logs, as lines of JSON. Default: nowhere; its last lines are in the error when it fails. */
+  /**
+   * Where the replica writes its log, as JSON lines. Default: the log is discarded, but its last lines are included in
+   * the error if the replica fails.
+   */
   readonly log?: LogTarget;
 }

@@ -1,4 +1,4 @@
-/** One process that runs the replica of this program. replica.ts decides what comes after its end. */
+/** The child process that runs the embedded replica. replica.ts decides what happens after it exits. */
 import type { FromReplica, GivenOptions, ToReplica } from '@kvd/kvd';
 import { type ErrorCode, KvdError, MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, fork } from 'node:child_process';
@@ -7,9 +7,9 @@ import { fileURLToPath } from 'node:url';
 import type { LogOutput } from './log-output.js';
 
 const PROGRAM = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.url));
-/** Time after which the process is killed. It ends by itself before. */
+/** How long after a stop request the process is killed. It normally exits by itself before that. */
 const STOP_MS_MAX = 10_000;
-/** What the exit codes of kvd mean for a program (docs/OPERATIONS.md). */
+/** Maps the exit codes of kvd (docs/OPERATIONS.md) to the error codes that the host program sees. */
 const CODE_OF: Readonly<Record<number, ErrorCode>> = {
   2: 'KVD_BAD_REQUEST',
   3: 'KVD_STORAGE',
@@ -22,10 +22,10 @@ export type Ready = Extract<FromReplica, { readonly type: 'ready' }>;
 type Failed = Extract<FromReplica, { readonly type: 'failed' }>;
 type Report = Extract<FromReplica, { readonly type: 'status' }>;
 
-/** How a process ended. */
+/** How the process exited. */
 export interface Ended {
   readonly error: KvdError;
-  /** True for a crash or a kill: the replica may be started again. */
+  /** True if it crashed or was killed, in which case the replica may be restarted. */
   readonly isCrash: boolean;
 }
 
@@ -36,11 +36,11 @@ export class ReplicaProcess {
   #failed: Failed | null = null;
   #lastNumber = 0;
   #hasWarned = false;
-  /** Rejects if the process ends before it is ready. */
+  /** Rejects if the process exits before it is ready. */
   readonly ready: Promise<Ready>;
   readonly ended: Promise<Ended>;
 
-  /** @throws KvdError when it cannot be started at all */
+  /** @throws KvdError if the process cannot be spawned at all */
   constructor(options: GivenOptions, cwd: string, log: LogOutput) {
     if (!existsSync(PROGRAM))
       throw new KvdError(
@@ -49,13 +49,13 @@ export class ReplicaProcess {
         'not-done',
       );
     this.#log = log;
-    // The replica gets all options of Node.js but those of a debugger. Plug'n'Play needs them to find packages.
+    // The child inherits all Node.js options except debugger flags. Plug'n'Play needs them to resolve packages.
     const NODE_OPTIONS = (process.env['NODE_OPTIONS'] ?? '').replace(/--inspect\S*/g, '');
     this.#child = fork(PROGRAM, {
       cwd,
       env: { ...MEMORY_SETTINGS, ...process.env, NODE_OPTIONS },
       execArgv: [],
-      // Ctrl-C in a terminal is for this program alone, which may still have to write.
+      // Ctrl-C in a terminal must reach only the host program, which may still have writes to make.
       detached: true,
       stdio: ['ignore', 'ignore', log.stderr, 'ipc'],
     });
@@ -82,7 +82,7 @@ export class ReplicaProcess {
     return this.#child.pid ?? 0;
   }
 
-  /** @throws KvdError when it ends meanwhile */
+  /** @throws KvdError if the process exits before it responds */
   async status(): Promise<Report['status']> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
@@ -111,14 +111,14 @@ export class ReplicaProcess {
     this.#child.kill('SIGKILL');
   }
 
-  /** Only once, because a disk may be away for long. */
+  /** Warns only once, because a disk may be unavailable for a long time. */
   #warn(text: string): void {
     if (!this.#hasWarned) process.emitWarning(text, 'KvdWarning');
     this.#hasWarned = true;
   }
 
   #tell(message: ToReplica): void {
-    // The error is ignored, because the end of the process is noticed anyway.
+    // A send error is ignored, because the exit of the process is detected anyway.
     if (this.#child.connected) this.#child.send(message, () => undefined);
   }
 

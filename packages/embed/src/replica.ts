@@ -1,4 +1,4 @@
-/** The replica as its program sees it. When its process crashes, it is started again. */
+/** The host program's handle to an embedded replica. Supervises the replica process and restarts it after a crash. */
 import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
 import type { GivenOptions } from '@kvd/kvd';
 import {
@@ -14,19 +14,19 @@ import type { ReplicaOptions } from './options.js';
 import { type Ready, ReplicaProcess } from './replica-process.js';
 import type { ReplicaReport } from './report.js';
 
-/** More crashes in this time have a cause that another start does not remove. */
+/** Crash loop limit: more crashes than this within the window have a cause that a restart does not fix. */
 const CRASHES_MAX = 5;
 const CRASHES_MS = 60_000;
 
-/** Options of replica.connect(): those of connect(), without what says where the cluster is. */
+/** Options of replica.connect(): those of connect(), except the ones that locate the cluster. */
 export type ProgramClientOptions = Omit<ConnectOptions, 'endpoints' | 'tls'>;
 
 /**
- * Starts a replica for this program. Resolves once it takes requests; a majority need not be there yet. Stop it, or it
- * keeps the program running. It ends with the program, however that ends.
+ * Starts an embedded replica. Resolves once it accepts requests; a majority need not be available yet. The replica
+ * keeps the program running until it is stopped. It exits when the program does, however the program ends.
  *
- * @throws KvdError KVD_BAD_REQUEST: an option is unknown or not valid, or this is Windows. KVD_STORAGE: the directory is
- *   in use, or cannot be used. KVD_UNAVAILABLE: the port is taken, or the replica was removed from its cluster.
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, or the platform is Windows. KVD_STORAGE: the data
+ *   directory is in use or unusable. KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster.
  */
 export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const unsupported = whyNoReplicaOn(process.platform);
@@ -45,7 +45,7 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   }
 }
 
-/** The process gets a copy, which has no functions and the like. */
+/** The child process receives a copy of the options, so they cannot contain functions or other uncloneable values. */
 function copyOf(options: GivenOptions): GivenOptions {
   try {
     return structuredClone(options);
@@ -66,18 +66,18 @@ function openLog(target: ReplicaOptions['log']): LogOutput {
 
 export interface Replica extends AsyncDisposable {
   readonly id: number;
-  /** HOST:PORT where others reach it; null: it has no port. */
+  /** The advertised HOST:PORT, or null if the replica has no port. */
   readonly address: string | null;
-  /** The process that it runs in now. */
+  /** The id of the process that currently runs the replica. */
   readonly pid: number;
-  /** Fires when the replica has ended and is not started again, with the KvdError as its reason. */
+  /** Aborts when the replica has exited and will not be restarted. The abort reason is the KvdError. */
   readonly signal: AbortSignal;
-  /** A client whose requests go through this replica. Close it when it is no longer needed. */
+  /** Returns a client whose requests go through this replica. Close it when it is no longer needed. */
   connect(options?: ProgramClientOptions): Promise<KvdClient>;
   status(): Promise<ReplicaReport>;
   /**
-   * Closes its clients, hands over leadership and ends the replica. After `timeoutMs` its process is killed, which loses
-   * nothing that was acknowledged. Without that option, it is killed after 10 s.
+   * Closes the replica's clients, transfers leadership and shuts the replica down. After `timeoutMs` (default: 10 s)
+   * its process is killed, which loses no acknowledged write.
    */
   stop(options?: CloseOptions): Promise<void>;
 }
@@ -89,7 +89,7 @@ class RunningReplica implements Replica {
   readonly #cwd = process.cwd();
   readonly #log: LogOutput;
   readonly #failure = new AbortController();
-  /** The clients of this replica. Those that were closed and forgotten drop out. */
+  /** The clients of this replica, held weakly so that closed, unreferenced ones can be garbage collected. */
   #clients: readonly WeakRef<KvdClient>[] = [];
   #process: ReplicaProcess;
   #pipe: string;
@@ -145,7 +145,7 @@ class RunningReplica implements Replica {
     return this.#stopping !== null || this.signal.aborted;
   }
 
-  /** Waits while the replica is started again, and asks once more if it ends meanwhile. */
+  /** Runs an operation on the current process. Waits during a restart, and retries if the process exits meanwhile. */
   async #ask<T>(question: (process: ReplicaProcess) => Promise<T>): Promise<T> {
     for (;;) {
       if (this.signal.aborted) throw this.signal.reason;
@@ -177,8 +177,10 @@ class RunningReplica implements Replica {
   }
 
   /**
-   * Starts the replica again after a crash. Why safe: it is as if its machine had restarted. What it has answered is on
-   * its disk, and clients send again what got no answer.
+   * Restarts the replica after a crash.
+   *
+   * Why safe: this is equivalent to a reboot of its machine. Everything it acknowledged is on its disk, and clients
+   *   retry requests that got no response.
    */
   async #keepRunning(): Promise<void> {
     for (;;) {
@@ -192,7 +194,7 @@ class RunningReplica implements Replica {
       } catch (reason) {
         return this.#giveUp(reason as KvdError);
       }
-      // If the process ends first, the loop goes on.
+      // If the process exits before it is ready, the next iteration handles that.
       await this.#process.ready.then(({ pipe }) => (this.#pipe = pipe)).catch(() => undefined);
     }
   }
@@ -204,7 +206,7 @@ class RunningReplica implements Replica {
   }
 }
 
-/** The next process takes the port that the first one found free. */
+/** Replaces port 0 with the port that the first process bound, so that a restarted process uses the same one. */
 function withPort(given: GivenOptions, address: string | null): GivenOptions {
   const port = /:\d+$/.exec(address ?? '')?.[0] ?? '';
   const changed = ['listen', 'advertise'].flatMap((name) => {

@@ -1,4 +1,4 @@
-/** The functions of kvd that this package uses, and what it knows of the client of a request. */
+/** The ports of the etcd API: the functions of kvd that this package depends on, and the per-request client context. */
 import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -6,24 +6,30 @@ import type { Socket } from 'node:net';
 import type { KeyRange } from './kv/ranges.js';
 import type { Headers } from './services/identity.js';
 
-/** Sends requests with the rights of one token. It never rejects: an error is a response. */
+/**
+ * Sends requests to the replica with the permissions of one token. Its promises never reject: errors are returned as
+ * responses.
+ */
 export interface Asker {
   request(request: Request): Promise<Response>;
-  /** Changes get a number here, so that they may be sent again when their leader dies. */
+  /** Assigns sequence numbers to mutations, so that they can be retried safely when the leader fails. */
   readonly session: {
     mutate(timeoutMs: number, encode: (origin: Origin) => Uint8Array): Promise<Response>;
   };
 }
 
-/** Why a connection may not be used: a certificate that is missing or not trusted. */
+/**
+ * The result of checking a connection's client certificate. The connection is refused if the certificate is missing or
+ * not trusted.
+ */
 interface Proof {
-  /** The token that the certificate stands for; empty: none. */
+  /** The token that the certificate maps to. Empty if there is none. */
   readonly token: TokenId;
-  /** Why the connection may not be used; null: it may. */
+  /** The reason for refusing the connection, or null if it may be used. */
   readonly refusal: string | null;
 }
 
-/** A number for all keys with their values at a revision, the same on every replica. */
+/** A hash of all keys and their values at a revision. It is the same on every replica. */
 export interface KeysHash {
   readonly hash: string;
   readonly revision: Revision;
@@ -38,11 +44,14 @@ export interface KeyChange {
   readonly hadPrevious: boolean;
 }
 
-/** Logins with a name and a password. Of those who send too many, some are refused with KVD_OVERLOADED. */
+/** Password authentication. If a client sends too many logins, some are rejected with KVD_OVERLOADED. */
 export interface Logins {
-  /** The id of whoever shows this; null: it is no proof of a login. */
+  /** Returns the token id for a login credential, or null if the string is not a login credential. */
   idOf(shown: string): TokenId | Promise<TokenId> | null;
-  /** A proof to be shown with each call; null: there is no such user, or the password is wrong. @throws KvdError */
+  /**
+   * Returns a credential to send with each call, or null if the user does not exist or the password is wrong.
+   * @throws KvdError
+   */
   logIn(name: string, password: string, caller: Caller): Promise<string | null>;
   /** @throws KvdError */
   newPassword(password: string, caller: Caller): Promise<Password>;
@@ -52,56 +61,61 @@ export interface EtcdPorts {
   readonly replica: Pick<ReplicaApi, 'watch' | 'unwatch' | 'forgetWatches' | 'watchedThrough' | 'status'>;
   readonly askerOf: (token: TokenId) => Asker;
   readonly logins: Logins;
-  /** Can clients show certificates? */
+  /** True if TLS is on, so that clients can present certificates. */
   readonly hasTls: boolean;
   /**
-   * Why rights protect nothing at present, for instance because anybody can pose as a replica; null: they do
-   * protect.
+   * Returns the reason why authorization would currently protect nothing, for example because anyone can impersonate a
+   * replica. Null if it is effective.
    */
   whyRightsAreWorthless(): Promise<string | null>;
-  /** What the client has shown when it connected. */
+  /** Returns the identity that the client presented when it connected. */
   proofOf(socket: Socket): Proof;
-  /** Notes who watches which keys, if reads are logged. */
+  /** Records which token watches which keys, if reads are logged. */
   onWatch(token: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
   /**
-   * May this request over HTTP/1.1 be answered? Pages in a browser may not, as on kvd's own port. If not, it is
-   * answered already. @throws KvdError
+   * The origin check for HTTP/1.1 requests: as on kvd's own port, requests from web pages are not allowed. If it
+   * returns false, a response has already been sent.
+   * @throws KvdError
    */
   admits(request: IncomingMessage, response: ServerResponse): boolean;
   /**
-   * Why nobody may use this token; null: it is valid, or none is needed. A promise only if the answer takes
-   * time.
+   * Returns the reason for rejecting this token, or null if it is valid or none is required. Returns a promise only if
+   * the check cannot be completed synchronously.
    */
   refusalOf(token: TokenId): Promise<Refusal | null> | null;
-  /** As refusalOf(), for what only admins may do. */
+  /** Like `refusalOf()`, for admin-only operations. */
   adminRefusalOf(token: TokenId): Promise<Refusal | null> | null;
-  /** Called when the client of this connection has shown a valid token, or needs none. */
+  /** Called when the client of this connection has presented a valid token, or needs none. */
   onKnown(socket: Socket, token: TokenId): void;
-  /** Called when a client had no right to a method. `isKnown`: its token is valid, and has too few rights. */
+  /**
+   * Called when a client was denied access to a method. `isKnown` is true if its token is valid but lacks the
+   * permission.
+   */
   onRefused(remoteAddress: string, method: string, reason: string, isKnown: boolean): void;
-  /** How often users, roles and rights have changed, as far as this replica has applied. */
+  /** The number of changes to users, roles and permissions that this replica has applied. */
   rightsChanges(): number;
-  /** The metrics of the replica under etcd's names, as Prometheus reads them. */
+  /** The replica's metrics under etcd's names, in the Prometheus text format. */
   metrics(): Promise<string>;
   /** The size of the data directory. 0: it was not measured yet. */
   diskBytes(): number;
-  /** How much more its disk can take. */
+  /** The free space on its disk. */
   diskFreeBytes(): number;
-  /** The members that have no room for their log, as far as this replica has heard. */
+  /** The members that have no disk space left for their log, according to this replica's latest information. */
   fullMembers(): readonly number[];
   /**
-   * Reads the keys of this replica; `revision` null: as they are now. Once `isWanted` says no, it fails with KVD_TIMEOUT.
+   * Hashes the keys of this replica at `revision`, or at the current revision if it is null. Fails with KVD_TIMEOUT
+   * once `isWanted` returns false.
    * @throws KvdError
    */
   hashKeys(revision: Revision | null, isWanted: () => boolean): Promise<KeysHash>;
   /**
-   * What a revision did to the keys of a range, in order, even if it is the compact revision. It checks no permissions.
-   * Null: this replica does not know all of it.
+   * Returns the changes that a revision made to the keys of a range, in order, even if it is the compact revision. It
+   * checks no permissions. Returns null if this replica does not have all of them.
    */
   keyChangesAt(query: KeyRange & { readonly revision: Revision }): Promise<readonly KeyChange[] | null>;
   /** The URL of the replica with this address. */
   peerUrlOf(address: string): string;
-  /** URLs of the etcd API of a member; none: it has none, or it is not known. */
+  /** The URLs of a member's etcd API. Empty if it has none or they are unknown. */
   clientUrlsOf(member: number): readonly string[];
   log(level: 'debug' | 'warn' | 'error', event: string, fields: Readonly<Record<string, unknown>>): void;
 }
@@ -113,17 +127,20 @@ export interface Caller {
   readonly token: TokenId;
   readonly asker: Asker;
   readonly remoteAddress: string;
-  /** Stands for the connection. */
+  /** An opaque object that identifies the connection. */
   readonly connection: object;
   readonly timeoutMs: number;
-  /** Is the client to be told when this replica knows no leader? */
+  /** True if the client wants the call to fail when this replica has no leader (etcd's require-leader option). */
   readonly needsLeader: boolean;
-  /** Has the client hung up? */
+  /** True if the client has disconnected. */
   isGone(): boolean;
-  /** Calls back once the client has hung up, or at once if it has. Returns a function that cancels this. */
+  /**
+   * Calls back once the client has disconnected, or immediately if it already has. Returns a function that cancels
+   * this.
+   */
   readonly whenGone: (callback: () => void) => () => void;
-  /** Has the client read most of the answers that it has got? */
+  /** True if the client has read most of the responses sent to it. False signals backpressure. */
   hasRoom(): boolean;
-  /** Calls back once the client has read most of them, or is gone. */
+  /** Calls back once the client has read most of its responses, or has disconnected. */
   whenRoom(callback: () => void): void;
 }

@@ -15,7 +15,7 @@ export function isStuck({ status }: ReplicaHealth): boolean {
   return 'applyFailure' in status;
 }
 
-/** One alarm for each slot that replicas are stuck on. */
+/** Returns one alarm for each slot that replicas are stuck on. */
 export function judgeApplyFailures(replicas: readonly ReplicaHealth[]): Finding[] {
   const stuck = replicas.filter(isStuck);
   const slotOf = ({ status }: ReplicaHealth): number => numberIn(fieldsIn(status, 'applyFailure'), 'slot');
@@ -52,7 +52,7 @@ function failureText(failure: Fields): string {
   return `${what} fails with ${applyErrorText(failure)}${more}`;
 }
 
-/** The class and, if the failure has its details, the message of the exception. */
+/** Returns the exception's class and, if the failure includes details, its message. */
 export function applyErrorText(failure: Fields): string {
   const message = textIn(fieldsIn(failure, 'details'), 'message');
   return withoutControls(textIn(failure, 'error') + (message === '' ? '' : `: ${message}`));
@@ -76,7 +76,7 @@ export function loggedCommandText(command: Fields): string {
   return withoutControls(parts.filter((part) => part !== '').join(', '));
 }
 
-/** The key in this field, which is either text or base64. Empty if there is no such field. */
+/** Formats the key in this field, which is either text or base64. Returns an empty list if the field is absent. */
 function keyText(fields: Fields, name: string): string[] {
   if (name in fields) return [JSON.stringify(textIn(fields, name))];
   return `${name}Base64` in fields ? [`base64:${textIn(fields, `${name}Base64`)}`] : [];

@@ -1,6 +1,7 @@
 /**
- * Says what is wrong with a cluster, the worst first, in sentences that need no knowledge of Paxos, each with the
- * command that helps. `kvctl status` and the console show the same. Pure: what is known is handed in.
+ * Cluster health checks. Reports a cluster's problems, most severe first, in messages that require no knowledge of
+ * Paxos, each with the command that fixes it. `kvctl status` and the console show the same findings. The checks are
+ * pure: the caller passes in everything that is known about the cluster.
  */
 import { isStuck, judgeApplyFailures } from './apply-findings.js';
 import {
@@ -24,7 +25,7 @@ import { judgeReplica, RENEW, type Surroundings } from './replica-findings.js';
 const ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
 const RECOVER = 'kvctl recover plan DIRECTORY';
 
-/** The worst come first. Empty: all is well. */
+/** Returns the findings, most severe first. An empty list means that the cluster is healthy. */
 export function findings({ replicas, nowMs }: Health): Finding[] {
   const twins = twinsIn(replicas);
   const voters = votersIn(replicas);
@@ -44,7 +45,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
   ].sort((a, b) => ORDER.indexOf(a.severity) - ORDER.indexOf(b.severity));
 }
 
-/** Is there a leader, and how many more replicas may fail? */
+/** Checks that there is a leader, and how many more replica failures the quorum can tolerate. */
 function judgeMajority({ replicas, isLocal, voters, missing, up, majority }: Surroundings): Finding[] {
   const which = (isSo: (replica: ReplicaHealth) => boolean, ids = missing): number[] =>
     ids.filter((id) => replicas.some((each) => each.id === id && isSo(each)));
@@ -71,7 +72,7 @@ function judgeMajority({ replicas, isLocal, voters, missing, up, majority }: Sur
     if (voters.length - away.length >= majority) return [alarm(0, sentence, ended.length > 0 ? RENEW : '')];
     return [alarm(0, `${sentence} If they are gone for good, make a new cluster of what is left.`, RECOVER)];
   }
-  // Stuck replicas do not lead, and have a finding of their own.
+  // Stuck replicas cannot be leader, and are reported in a separate finding.
   if (!hasLeader && replicas.some(isStuck)) return [];
   if (replicas.length > 0 && !hasLeader)
     return [
@@ -96,7 +97,10 @@ function votersIn(replicas: readonly ReplicaHealth[]): number[] {
     .map((member) => numberIn(member, 'id'));
 }
 
-/** True if the replica runs on another disk than the members know. */
+/**
+ * True if the replica's incarnation differs from the one recorded in the membership, meaning that it runs on a
+ * different disk.
+ */
 function hasLostDisk({ id, status }: ReplicaHealth): boolean {
   const own = textIn(status, 'incarnation');
   const known = listIn(status, 'members').find((member) => numberIn(member, 'id') === id);
@@ -107,7 +111,7 @@ function leads(replica: ReplicaHealth): boolean {
   return roleOf(replica) === 'leader';
 }
 
-/** True for a replica that hears a leader, even if nobody else does. */
+/** True if the replica is in contact with a leader, even if no other replica is. */
 function follows(replica: ReplicaHealth): boolean {
   return canVote(replica) && roleOf(replica) === 'follower' && numberIn(replica.status, 'leader') > 0;
 }
@@ -116,7 +120,7 @@ function canVote({ error, status }: ReplicaHealth): boolean {
   return error === '' && !['stopped', 'founding'].includes(textIn(status, 'role'));
 }
 
-/** The replicas that run twice, with the addresses of both processes. */
+/** Returns the replicas that are running twice (duplicate incarnations), with the addresses of both processes. */
 function twinsIn(replicas: readonly ReplicaHealth[]): ReadonlyMap<number, readonly string[]> {
   const found = replicas.flatMap(({ status }) => listIn(status, 'twins'));
   return new Map(found.map((twin) => [numberIn(twin, 'id'), (twin.addresses as string[] | undefined) ?? []]));
@@ -151,7 +155,10 @@ function judgeStates(replicas: readonly ReplicaHealth[]): Finding[] {
   return [];
 }
 
-/** The leader does not know that it holds the others back if it understands less than they do. */
+/**
+ * Reports a leader that holds back the cluster version. A leader that supports a lower version than the other replicas
+ * cannot detect this itself.
+ */
 function judgeLevel(replicas: readonly ReplicaHealth[]): Finding[] {
   const leader = replicas.find(leads);
   if (leader === undefined) return [];
@@ -162,7 +169,7 @@ function judgeLevel(replicas: readonly ReplicaHealth[]): Finding[] {
   return [note(leader.id, sentence)];
 }
 
-/** Which replicas strangers can use, in a sentence for each reason. */
+/** Reports the replicas that are exposed to unauthenticated clients, with one finding for each reason. */
 function judgeExposure(replicas: readonly ReplicaHealth[]): Finding[] {
   const byReason = new Map<string, number[]>();
   for (const { id, status } of replicas) {

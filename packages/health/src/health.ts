@@ -1,14 +1,14 @@
-/** What is known of a cluster, how to read it, and what follows from it. */
+/** The input and output types of the cluster health checks, and helpers for reading a replica's status. */
 
-/** An alarm needs somebody now, a warning soon, a note only explains. */
+/** An alarm needs attention now, a warning needs attention soon, and a note is only informational. */
 export type Severity = 'alarm' | 'warning' | 'note';
 
 export interface Finding {
   readonly severity: Severity;
-  /** Which replica it is about; 0: the cluster. */
+  /** The id of the affected replica, or 0 for the cluster as a whole. */
   readonly replica: number;
   readonly sentence: string;
-  /** What helps, to be typed. Empty: it passes by itself, or the sentence says what to do. */
+  /** The command to run to fix the problem. Empty if the problem resolves itself, or if the message says what to do. */
   readonly command: string;
 }
 
@@ -21,19 +21,19 @@ export const note = finding('note');
 
 export type Fields = Readonly<Record<string, unknown>>;
 
-/** What is known of a replica. */
+/** The information collected about one replica. */
 export interface ReplicaHealth {
   readonly id: number;
   readonly address: string;
-  /** Why it cannot be reached; empty: it can. */
+  /** Why the replica is unreachable. Empty if it is reachable. */
   readonly error: string;
-  /** Its answer to `GET /v1/status`; empty if there is none. */
+  /** The replica's response to `GET /v1/status`. Empty if it did not respond. */
   readonly status: Fields;
-  /** From `GET /v1/live`; absent: nobody asked. */
+  /** From `GET /v1/live`. Absent if it was not requested. */
   readonly load?: Fields | null;
-  /** What its process does, on a cluster for trying. Absent: that is not known. */
+  /** The state of the replica's process in a local development cluster. Absent if unknown. */
   readonly process?: 'running' | 'stopped' | 'paused' | 'cut-off' | undefined;
-  /** What the leader says about it. */
+  /** What the leader reports about this replica. */
   readonly note?: string;
 }
 
@@ -42,7 +42,7 @@ export interface Health {
   readonly nowMs: number;
 }
 
-// These read fields of answers whose shape nobody has checked. What is missing counts as empty or 0.
+// Accessors for fields of unvalidated responses. A missing field reads as empty or 0.
 
 export function textIn(fields: Fields, name: string): string {
   const value = fields[name];
@@ -72,17 +72,17 @@ export function roleOf({ status }: ReplicaHealth): string {
   return textIn(status, 'role');
 }
 
-/** True for a replica that has given up its reserve, because its disk is full. */
+/** True if the replica has released its reserved disk space because its disk is full. */
 export function isDiskFull({ status }: ReplicaHealth): boolean {
   return 'roomLeftBytes' in status;
 }
 
-/** True for a replica that runs, but shows a certificate that has ended. */
+/** True if the replica is running but presents an expired or revoked certificate. */
 export function hasBadCertificate({ error }: ReplicaHealth): boolean {
   return /its certificate (has expired|was revoked)/.test(error);
 }
 
-/** Names replicas in a sentence: "replicas 1, 2 and 3". */
+/** Formats replica ids for use in a sentence: "replicas 1, 2 and 3". */
 export function listed(ids: readonly number[]): string {
   const name = ids.length === 1 ? 'replica' : 'replicas';
   return `${name} ${ids.join(', ').replace(/, (\d+)$/, ' and $1')}`;

@@ -1,4 +1,4 @@
-/** What is wrong with one replica. */
+/** Health checks for a single replica: reachability, replication lag, disk, throttled tokens, clock skew and TLS. */
 import { isStuck } from './apply-findings.js';
 import {
   alarm,
@@ -16,9 +16,9 @@ import {
   warning,
 } from './health.js';
 
-/** A few slots are always under way. With more the replica is catching up. */
+/** A few slots are always in flight. A replica that lags by more than this is catching up. */
 const BEHIND_SLOTS = 100;
-/** The reserve file that a full disk gives up has 80 MiB. */
+/** The reserve file, which is released when the disk is full, is 80 MiB. */
 const FREE_BYTES_ALARM = 512 * 1024 * 1024;
 const FREE_BYTES_WARNING = 4 * 1024 * 1024 * 1024;
 const SLOW_SYNC_MS = 200;
@@ -29,12 +29,12 @@ const EXPIRY_ALARM_DAYS = 3;
 const NAMES = { certExpires: 'certificate', caExpires: 'CA' };
 export const RENEW = 'kvctl cert renew --dir tls';
 
-/** The cluster around a replica. */
+/** The cluster-wide information that the checks of a replica need. */
 export interface Surroundings extends Health {
-  /** True for a cluster of `kvctl cluster` or `npm start`. */
+  /** True for a local cluster started by `kvctl cluster` or `npm start`. */
   readonly isLocal: boolean;
   readonly voters: number[];
-  /** The voters that cannot vote, how many can, and how many have to. */
+  /** `missing` lists the voters that cannot vote, `up` counts those that can, and `majority` is the quorum size. */
   readonly missing: number[];
   readonly up: number;
   readonly majority: number;
@@ -49,7 +49,7 @@ export function* judgeReplica(replica: ReplicaHealth, cluster: Surroundings): It
   yield* judgeTls(replica, cluster);
 }
 
-/** Why a replica for trying is silent, and what helps. */
+/** By process state: why a replica of a local development cluster does not respond, and the command that helps. */
 const TRIED: Readonly<Record<string, readonly [why: string, command: string]>> = {
   running: ['runs, but nothing is heard of it: one of the two is cut off, or has lost its disk', 'status'],
   stopped: ['does not run. Start it again', 'cluster restart ID'],
@@ -60,7 +60,7 @@ const TRIED: Readonly<Record<string, readonly [why: string, command: string]>> =
 function unreachable(replica: ReplicaHealth, { isLocal, voters, up, majority }: Surroundings): Finding {
   const { id, address, error, process = '', note: told = '' } = replica;
   const name = id === 0 ? address : `Replica ${id}`;
-  // It answers, and says why it cannot tell its status yet.
+  // The replica responds, but only with the reason why it cannot report its status yet.
   const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
   if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
   if (hasBadCertificate(replica))
@@ -76,7 +76,7 @@ function unreachable(replica: ReplicaHealth, { isLocal, voters, up, majority }: 
       `kvctl cluster restart ${id}`,
     );
   const sentence = `${name} does not answer at ${address} (${error}). Start it again on its machine.`;
-  // Only a majority can change the members.
+  // A membership change requires a majority.
   if (voters.length > 0 && up < majority) return warning(id, sentence + more);
   return warning(
     id,
@@ -172,7 +172,10 @@ function* judgeDisk(replica: ReplicaHealth, { up }: Surroundings): Iterable<Find
     );
 }
 
-/** Changes carry the time of the leader's clock, and certificates are checked by each one's own. */
+/**
+ * Checks for clock skew. Changes are timestamped with the leader's clock, and each replica validates certificates
+ * against its own clock.
+ */
 function judgeClock({ id, status }: ReplicaHealth): Finding[] {
   const aheadMs = numberIn(status, 'clockOffsetMs');
   if (Math.abs(aheadMs) < CLOCK_WARNING_MS) return [];
@@ -180,7 +183,9 @@ function judgeClock({ id, status }: ReplicaHealth): Finding[] {
   return [warning(id, sentence)];
 }
 
-/** Says how far back one can go, by the status of a replica. Empty if it does not tell. */
+/**
+ * Describes how far back the history reaches, based on a replica's status. Empty if the status does not include this.
+ */
 export function historySentence(status: ReplicaHealth['status']): string {
   if (status['compactRevision'] === undefined) return '';
   const gone = numberIn(status, 'compactRevision');

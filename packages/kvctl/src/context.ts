@@ -1,4 +1,4 @@
-/** What every command gets: the global options, and a client made from them. */
+/** The context passed to every command: the global options, and a client built from them. */
 import {
   connect,
   type Consistency,
@@ -24,7 +24,7 @@ import { type Stop, stoppable } from './stop.js';
 /** Global options as yargs parses them. */
 export interface GlobalArgs {
   readonly endpoints: string;
-  /** Paths of files with the CA, and with the certificate to show and its key. */
+  /** Paths of the CA certificate, the client certificate, and its key. */
   readonly tlsCa?: string | undefined;
   readonly tlsCert?: string | undefined;
   readonly tlsKey?: string | undefined;
@@ -38,22 +38,22 @@ export interface GlobalArgs {
   readonly reason?: string | undefined;
 }
 
-/** What the shell gives to the commands that are typed in it. */
+/** What the shell shares with the commands that run inside it. */
 export interface ShellParts {
   readonly client: KvdClient;
   /** The clientKey of the context that `client` was made for. */
   readonly clientKey: string;
-  /** Fires when the command is to end. */
+  /** Aborts when the command should stop. */
   readonly stop: AbortSignal;
 }
 
 export const DEFAULT_ENDPOINT = '127.0.0.1:15000';
 export const DEFAULT_TIMEOUT_MS = 5_000;
-/** When to ask why there is no connection yet. */
+/** If there is no connection after this long, check whether anything is listening. */
 const LOOK_AFTER_MS = 100;
-/** Matches addresses of this machine. */
+/** Matches loopback addresses. */
 const HERE = /^(127\.|localhost:|\[::1\])/;
-/** How long to wait for silent replicas once another one has answered. */
+/** How long to wait for unresponsive replicas once another one has responded. */
 const STRAGGLERS_MS = 1_000;
 
 const BOUNDS = ['prefix', 'from', 'to'] as const;
@@ -66,12 +66,12 @@ export class Context {
   readonly isTimeoutGiven: boolean;
   readonly consistency: Consistency;
   readonly encoding: Encoding;
-  /** The author of changes in the history. Empty: nobody is named. */
+  /** The author recorded in the history for changes. Empty records none. */
   readonly principal: string;
   /** The reason for changes, if one was given. */
   readonly note: { readonly reason?: string };
 
-  /** @throws CliError usage when options exclude each other */
+  /** @throws CliError usage if options conflict */
   constructor(
     readonly args: GlobalArgs,
     private readonly shell?: ShellParts,
@@ -89,8 +89,8 @@ export class Context {
   }
 
   /**
-   * HOST:PORT of each endpoint. Parsed on use, because not every command asks a cluster. @throws CliError
-   * usage
+   * HOST:PORT of each endpoint. Parsed lazily, because not every command contacts a cluster.
+   * @throws CliError usage
    */
   get endpoints(): readonly string[] {
     try {
@@ -101,8 +101,8 @@ export class Context {
   }
 
   /**
-   * How HTTP requests reach the replicas by TLS. Null: without it. @throws CliError usage when a certificate
-   * or key cannot be used
+   * The TLS settings for HTTP requests to the replicas, or null for plaintext.
+   * @throws CliError usage if a certificate or key is unusable
    */
   get tls(): TlsDialler | null {
     const { endpoints } = this.args;
@@ -120,7 +120,7 @@ export class Context {
     return { tls: { ...(ca && { ca }), ...(cert && { cert }), ...(key && { key }) } };
   }
 
-  /** Says that nobody listens at the endpoints, and what helps. */
+  /** The message for when nothing listens at the endpoints, with a hint. */
   get nobody(): string {
     const { endpoints } = this;
     const other =
@@ -132,7 +132,8 @@ export class Context {
   }
 
   /**
-   * Fails at once when nobody listens at the endpoints. Whoever gives a --timeout waits that long for a replica.
+   * Fails fast if nothing listens at the endpoints. With an explicit --timeout, kvctl instead waits that long for a
+   * replica.
    * @throws KvdError KVD_UNAVAILABLE
    */
   async refuseNobody(): Promise<void> {
@@ -140,7 +141,7 @@ export class Context {
       throw new KvdError('KVD_UNAVAILABLE', this.nobody, 'not-done');
   }
 
-  /** How long askReplicas() waits for silent replicas. A --timeout that was given counts in full. */
+  /** How long askReplicas() waits for unresponsive replicas. An explicit --timeout applies in full. */
   get stragglersMs(): number {
     return this.isTimeoutGiven ? this.timeoutMs : STRAGGLERS_MS;
   }
@@ -150,7 +151,10 @@ export class Context {
     return askReplicas(this.endpoints, this.timeoutMs, this.stragglersMs, this.tls);
   }
 
-  /** Decodes an argument. One that was left out has no bytes. @throws CliError usage */
+  /**
+   * Decodes an argument. An omitted one is empty.
+   * @throws CliError usage
+   */
   bytes(typed = ''): Uint8Array {
     return parseBytes(typed, this.encoding);
   }
@@ -178,7 +182,7 @@ export class Context {
     return this.shell !== undefined;
   }
 
-  /** Fires when the shell that runs the command wants it to end. */
+  /** Aborts when the shell that runs the command interrupts it. */
   get stop(): AbortSignal | undefined {
     return this.shell?.stop;
   }
@@ -192,17 +196,17 @@ export class Context {
   async connect(): Promise<KvdClient> {
     const { tls, timeoutMs, consistency, principal } = this;
     const limit = defined({ connectTimeoutMs: this.args.timeout });
-    // Checked by the getters below, so that the error names the flag.
+    // Validated through the getters, so that the error names the flag.
     const where = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
     const who = { principal, name: `kvctl-${process.pid}`, ...defined({ token: ownToken() || undefined }) };
-    // Asked only if there is no connection yet. Usually there is one by now.
+    // The check runs only if there is no connection yet. Usually there is one by then.
     const gone = new AbortController();
     const look = (): void => void this.refuseNobody().catch((error: unknown) => gone.abort(error));
     const timer = setTimeout(look, LOOK_AFTER_MS);
     try {
       return await connect({ ...where, ...who, timeoutMs, consistency, ...limit, signal: gone.signal });
     } catch (error) {
-      // The option is one of programs. kvctl gives up at once unless it has a --timeout.
+      // The failFast hint is for library users. kvctl already fails fast unless it has a --timeout.
       if (error instanceof KvdError) error.message = error.message.replace(/; [^;]*failFast.*/, '');
       throw gone.signal.aborted ? gone.signal.reason : error;
     } finally {
@@ -224,18 +228,18 @@ export class Context {
     }
   }
 
-  /** As withClient(), for work that goes on until a signal stops it. */
+  /** Like withClient(), for work that runs until a signal stops it. */
   untilStopped(work: (client: KvdClient, stop: Stop) => Promise<ExitCode>): Promise<ExitCode> {
     return stoppable(this.stop, (stop) => this.withClient((client) => work(client, stop)));
   }
 }
 
-/** Names the flag instead of the option of connect(): 'tls.ca: …' is about --tls-ca. */
+/** Rewrites an option name of connect() as the flag: 'tls.ca: …' refers to --tls-ca. */
 function asFlag(message: string): string {
   return `--${message.replace(/^tls\./, 'tls-')}`;
 }
 
-/** Adds what helps to the error when nobody listens at the default address, or a token is missing. */
+/** Adds a hint to the error if nothing listens at the default address, or if a token is missing. */
 export function withHint(error: unknown, context: Context): unknown {
   if (error instanceof KvdError && error.message.includes('asks for a token'))
     error.message = `${error.message}; kvctl shows the one in --token-file or KVCTL_TOKEN`;
@@ -245,10 +249,10 @@ export function withHint(error: unknown, context: Context): unknown {
   return error;
 }
 
-/** USER@HOST, cut to the length that is allowed. */
+/** USER@HOST, truncated to the maximum length. */
 function defaultPrincipal(): string {
   const bytes = Buffer.from(`${userName()}@${hostname()}`).subarray(0, PRINCIPAL_BYTES_MAX);
-  // Removes a character that was cut in two.
+  // Drop a character that the truncation split.
   return bytes.toString('utf8').replace(/\uFFFD+$/, '');
 }
 
@@ -263,7 +267,7 @@ function userName(): string {
 
 const LISTEN_MS = 1_000;
 
-/** True when the address refuses connections. A slow or silent one may have a replica. */
+/** True if the address refuses connections. A slow or unresponsive address may still have a replica. */
 async function isRefused(address: string): Promise<boolean> {
   const socket = createConnection(splitAddress(address));
   try {
@@ -276,7 +280,7 @@ async function isRefused(address: string): Promise<boolean> {
   }
 }
 
-/** Leaves out the fields that are undefined, as the options of the client want it. */
+/** Omits undefined fields, as the client's option types require. */
 export function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as object;
 }

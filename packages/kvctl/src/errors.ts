@@ -1,4 +1,4 @@
-/** Says with which exit code kvctl ends, and how errors are printed. docs/KVCTL.md lists the codes. */
+/** The exit codes of kvctl, and the formatting of errors. docs/KVCTL.md lists the codes. */
 import { ERRORS, KvdError } from '@kvd/client';
 import { errorMessage } from '@kvd/protocol';
 
@@ -8,7 +8,7 @@ export const EXIT = { done: 0, negative: 1, usage: 2, unavailable: 3, refused: 4
 /** A value of EXIT, or the exit code of a program that kvctl ran. */
 export type ExitCode = number;
 
-/** An error that ends kvctl with `exitCode`. Its message is printed as it is. */
+/** An error that makes kvctl exit with `exitCode`. Its message is printed unchanged. */
 export class CliError extends Error {
   constructor(
     readonly exitCode: ExitCode,
@@ -20,17 +20,17 @@ export class CliError extends Error {
   }
 }
 
-/** An error of usage: exit 2. */
+/** A usage error: exit code 2. */
 export function usage(message: string): CliError {
   return new CliError(EXIT.usage, 'KVCTL_USAGE', message);
 }
 
-/** Something was refused, as a bad argument is: exit 4. */
+/** A rejected request, for example because of a bad argument: exit code 4. */
 export function refused(message: string): CliError {
   return new CliError(EXIT.refused, 'KVCTL_REFUSED', message);
 }
 
-/** Something could not be reached, and nothing was done: exit 3. */
+/** The target was unreachable and nothing was done: exit code 3. */
 export function unavailable(message: string): CliError {
   return new CliError(EXIT.unavailable, 'KVCTL_UNAVAILABLE', message);
 }
@@ -39,7 +39,7 @@ export function unavailable(message: string): CliError {
 export function exitCodeOf(error: unknown): ExitCode {
   if (error instanceof CliError) return error.exitCode;
   if (error instanceof KvdError) {
-    // An unknown outcome goes before what the code says.
+    // An unknown outcome takes precedence over the error code.
     return error.outcome === 'unknown' ? EXIT.unknown : ERRORS[error.code].exitCode;
   }
   return EXIT.refused;
@@ -51,7 +51,7 @@ export function describeError(error: unknown): { code: string; message: string }
     return { code: error.code, message: error.message };
   if (error instanceof Error && 'code' in error && typeof error.code === 'string') {
     const { code } = error;
-    // The code is printed apart from the message.
+    // The code is printed separately from the message.
     const message = errorMessage(error).replace(` (${code})`, '');
     // Node.js begins the message of a file error with its code.
     return {

@@ -1,4 +1,4 @@
-/** Sends one HTTP request to a replica, with limits on time and size. The connection is not kept. */
+/** Sends a single HTTP request to a replica, with a timeout and a size limit. Connections are not reused. */
 import type { TlsDialler } from '@kvd/client';
 import { errorMessage, type JsonFields, tokenHeaders, whyNoKvd } from '@kvd/protocol';
 import { once } from 'node:events';
@@ -15,16 +15,16 @@ export interface HttpAnswer {
 }
 
 const BODY_BYTES_MAX = 1024 * 1024;
-/** Time to look up a host name. A resolver whose first name server is gone takes 5 s or more. */
+/** Timeout for the DNS lookup. A resolver whose first name server is down takes 5 s or more. */
 const LOOKUP_MS_MAX = 30_000;
 
-/** There was no whole answer. `message` says why, without the address, which the caller adds. */
+/** No complete response was received. `message` gives the reason, without the address, which the caller adds. */
 export class HttpError extends Error {
   override name = 'HttpError';
 
   constructor(
     message: string,
-    /** True when no connection was made, so that certainly nothing was asked. */
+    /** True if no connection was made, so the request was definitely not sent. */
     readonly isRefused: boolean,
   ) {
     super(message);
@@ -33,16 +33,16 @@ export class HttpError extends Error {
 
 export interface CallOptions {
   readonly headers?: Readonly<Record<string, string>>;
-  /** Ends the call. */
+  /** Aborts the call. */
   readonly stop?: AbortSignal | undefined;
-  /** Sends the request by TLS. Default, and null: plainly. */
+  /** Sends the request over TLS. Plaintext if omitted or null. */
   readonly tls?: TlsDialler | null;
 }
 
 /**
- * Sends a request and returns the whole answer. `timeoutMs` begins once the address is looked up.
+ * Sends a request and returns the complete response. `timeoutMs` starts after the DNS lookup.
  *
- * @throws HttpError when there is no whole answer in time, or before `stop` fires
+ * @throws HttpError if there is no complete response within the timeout, or before `stop` aborts
  */
 export async function httpCall(
   method: Method,
@@ -81,7 +81,7 @@ export async function httpCall(
   }
 }
 
-/** Begins a request with kvctl's token. Its errors are heard by who waits for the answer, or reads it. */
+/** Starts a request with kvctl's token. Its errors surface in the code that awaits or reads the response. */
 export function openRequest(
   address: string,
   path: string,
@@ -99,7 +99,7 @@ export function openRequest(
     .on('error', () => undefined);
 }
 
-/** @throws Error when it is too long, or breaks off */
+/** @throws Error if the body is too long or incomplete */
 export async function bodyOf(response: AsyncIterable<Buffer>): Promise<string> {
   const chunks: Buffer[] = [];
   let bytes = 0;
@@ -126,7 +126,7 @@ function whyLost(error: NodeJS.ErrnoException, address: string): string {
   }
 }
 
-/** The message for an answer that kvd never gives. */
+/** The error message for a response that cannot have come from kvd. */
 export function notKvd({ status }: { readonly status: number }): string {
   return `this is not kvd: it answered HTTP ${status}${status === 200 ? ' with something else' : ''}`;
 }
@@ -139,7 +139,7 @@ export function parseObject(body: string): JsonFields {
   return { ...value };
 }
 
-/** The fields of a JSON object. Anything else has none. */
+/** Parses a JSON object. Returns no fields for any other input. */
 export function fieldsIn(body: string): JsonFields {
   try {
     return parseObject(body);

@@ -1,4 +1,4 @@
-/** The entry of kvctl: runs the command and ends with its exit code. Prints no stack traces. */
+/** The entry point of kvctl: runs the command and exits with its exit code. Never prints a stack trace. */
 import { isRead } from './cli/operands.js';
 import { runCli } from './cli/run-cli.js';
 import { EXIT, type ExitCode, exitCodeOf } from './errors.js';
@@ -8,7 +8,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
   try {
     return await runCli(argv);
   } catch (error) {
-    // The options may be what could not be parsed, so --output is looked for here.
+    // Option parsing itself may have failed, so look for --output by hand.
     const own = argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv;
     const json = own.some(
       (word, index) =>
@@ -19,7 +19,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
   }
 }
 
-/** Ends kvctl at a bug. What it was doing may have been done, so the outcome is unknown. */
+/** Exits on an internal error. The operation in progress may have been applied, so the outcome is unknown. */
 function endOnFault(error: unknown): void {
   new Output('text').error(error);
   process.exit(EXIT.unknown);

@@ -1,4 +1,4 @@
-/** Paths of files of kvd, in a checkout or an installed package, and of the user. */
+/** Paths of kvd's own files, in a checkout or an installed package, and of per-user files. */
 import { existsSync, readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import path from 'node:path';
@@ -13,16 +13,16 @@ export function readVersion(): string {
   return readFileSync(versionFile, 'utf8').trim();
 }
 
-/** False for an installed package, whose folder an update replaces. */
+/** False for an installed package, whose directory is replaced by an update. */
 const isCheckout = existsSync(path.join(root, 'pnpm-workspace.yaml'));
 
 export const kvdBin = path.join(root, 'bin', 'kvd');
-/** Where local clusters are, unless --dir says otherwise. */
+/** The directory of local clusters, unless --dir overrides it. */
 export const dataDir = isCheckout ? path.join(root, 'data') : path.join(dataHome(), 'kvd');
 export const dataDirShown = isCheckout ? 'data/ in the repository' : dataDir;
 export const sampleFile = path.join(root, 'data', 'sample.jsonl');
 
-/** The current directory for those who have no home, as in some containers. */
+/** The home directory, or the current directory if the user has none, as in some containers. */
 function home(): string {
   try {
     return homedir();
@@ -37,15 +37,15 @@ function dataHome(): string {
 }
 
 /**
- * How the user has typed `kvctl`, as in `bin/kvctl`. Just `kvctl` where the shell does not say, or finds it by its
- * name alone.
+ * The name by which the user invoked kvctl, such as `bin/kvctl`. Plain `kvctl` if the shell does not report it, or if
+ * it is on the PATH.
  */
 export function typedName({ _: typed = '', PATH = '' }: NodeJS.ProcessEnv = process.env): string {
   const isPath = path.basename(typed) === 'kvctl' && typed.includes('/');
   return isPath && !PATH.split(path.delimiter).includes(path.dirname(typed)) ? typed : 'kvctl';
 }
 
-/** Writes the commands in a message as the user has to type them. */
+/** Rewrites the commands in a message to the form that the user has to type. */
 export function asTyped(text: string, name = typedName()): string {
   return name === 'kvctl'
     ? text

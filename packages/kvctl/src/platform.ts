@@ -2,7 +2,10 @@
 import { whyNoReplicaOn } from '@kvd/protocol';
 import { refused } from './errors.js';
 
-/** Called first by whatever starts replicas or writes their data directories. @throws CliError refused */
+/**
+ * Must be called first by any command that starts replicas or writes their data directories.
+ * @throws CliError refused
+ */
 export function requireReplicaPlatform(): void {
   const reason = whyNoReplicaOn(process.platform);
   if (reason !== null) throw refused(reason);

@@ -1,6 +1,7 @@
 /**
- * Asks replicas over HTTP: one endpoint after the other, or all for their status (GET /v1/status). Then the given addresses
- * are asked, and every member that an answer names. A replica that is reached under two addresses counts once.
+ * HTTP requests to replicas: either with failover from one endpoint to the next, or to all replicas for their status
+ * (GET /v1/status). A status query covers the given addresses and every member that a response lists. A replica that is
+ * reachable at two addresses is counted once.
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { type JsonFields, readErrorJson } from '@kvd/protocol';
@@ -16,25 +17,25 @@ import {
   parseObject,
 } from './http.js';
 
-/** Where a cluster is asked over HTTP. */
+/** How to reach a cluster over HTTP. */
 export interface Reach {
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly tls: TlsDialler | null;
 }
 
-/** How long an endpoint is waited for, once another one has said which cluster it belongs to. */
+/** How long to wait for an endpoint once another one has reported its cluster id. */
 const OTHERS_MS = 300;
 
 /** The status of a replica, or why there is none. */
 export interface ReplicaReport {
-  /** 0 when the address did not answer and no other replica says whose it is. */
+  /** 0 if the address did not respond and no other replica identifies it. */
   readonly id: number;
   readonly address: string;
   readonly reachable: boolean;
   /** Why it is unreachable, else empty. */
   readonly error: string;
-  /** Its answer. Empty when it is unreachable. */
+  /** Its status response. Empty if it is unreachable. */
   readonly status: JsonFields;
 }
 
@@ -45,8 +46,8 @@ export async function anyStatus({ endpoints, timeoutMs, tls }: Reach): Promise<R
 }
 
 /**
- * Returns a report for every replica, sorted by id. Each may take `timeoutMs`. Once one has answered, the
- * others have `stragglersMs` left, so that a silent replica does not delay the answer of the rest.
+ * Returns a report for every replica, sorted by id. Each request may take `timeoutMs`. Once one replica has responded,
+ * the others have `stragglersMs` left, so that an unresponsive replica does not delay the result.
  */
 export async function askReplicas(
   endpoints: readonly string[],
@@ -55,7 +56,7 @@ export async function askReplicas(
   tls: TlsDialler | null = null,
 ): Promise<ReplicaReport[]> {
   const reports = await askEndpoints(endpoints, timeoutMs, stragglersMs, tls);
-  // Two clusters may have replicas with the same numbers.
+  // Two clusters may have replicas with the same ids.
   const nameOf = (report: ReplicaReport, id = report.id): string => `${id} ${textOf(report, 'clusterId')}`;
   const byName = new Map<string, ReplicaReport>();
   for (const report of reports) if (report.reachable) byName.set(nameOf(report), report);
@@ -69,7 +70,7 @@ export async function askReplicas(
   }
   const more = await Promise.all(
     [...missing].map(async ([name, { id, address }]) => {
-      // An endpoint that was silent is not asked again.
+      // An endpoint that did not respond is not queried again.
       const asked = reports.find((report) => !report.reachable && report.address === address);
       const report = asked ?? (await ask(address, id, Math.min(timeoutMs, stragglersMs), tls));
       return [name, report.reachable ? report : { ...report, id }] as const;
@@ -78,7 +79,7 @@ export async function askReplicas(
   for (const [name, report] of more) if (!byName.has(nameOf(report))) byName.set(name, report);
   const known = new Set([...byName.values()].map((report) => report.address));
   const strangers = reports.filter((report) => !report.reachable && !known.has(report.address));
-  // When others answered, a silent endpoint is most likely a member that is listed already.
+  // If others responded, an unresponsive endpoint is most likely a member that is already listed.
   const all = byName.size > 0 ? [...byName.values()] : strangers;
   return all.sort((a, b) => a.id - b.id);
 }
@@ -103,7 +104,10 @@ async function askEndpoints(
   return reports;
 }
 
-/** The reports by cluster. A replica that does not say which is its own belongs to one that names it, else to the first. */
+/**
+ * Groups the reports by cluster. A replica that reports no cluster id is assigned to a cluster that lists it as a
+ * member, or else to the first.
+ */
 export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][] {
   const clusterOf = (report: ReplicaReport): string => textOf(report, 'clusterId');
   const ids = [...new Set(reports.map(clusterOf))].filter((id) => id !== '');
@@ -117,7 +121,7 @@ export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][]
   return ids.map((cluster) => reports.filter((report) => (clusterOf(report) || homeOf(report)) === cluster));
 }
 
-/** Says that these are replicas of several clusters. */
+/** The error for replicas that belong to several clusters. */
 export function severalClusters(clusters: readonly (readonly ReplicaReport[])[]): KvdError {
   const each = clusters.map((reports) => reports.map(({ address }) => address).join(', '));
   const help =
@@ -133,7 +137,7 @@ export async function refuseSeveralClusters({ endpoints, timeoutMs, tls }: Reach
   if (clusters.length > 1) throw severalClusters(clusters);
 }
 
-/** `among.stop` fires when the others have answered long ago. */
+/** `among.stop` aborts when the other replicas responded long enough ago. */
 async function ask(
   address: string,
   id: number,
@@ -162,7 +166,7 @@ async function ask(
   }
 }
 
-/** @throws Error when it is no status: what kvd refused, or that this is not kvd */
+/** @throws Error if the response is not a status, with kvd's error or a message that the server is not kvd */
 function statusIn(answer: HttpAnswer): JsonFields & { readonly id: number } {
   const fields = fieldsIn(answer.body);
   const { id, code, message } = fields;
@@ -170,7 +174,10 @@ function statusIn(answer: HttpAnswer): JsonFields & { readonly id: number } {
   throw new Error(typeof code === 'string' ? `${code}: ${String(message)}` : notKvd(answer));
 }
 
-/** Asks /readyz why a replica is not ready. The status names a reason only when the fault is its own. */
+/**
+ * Queries /readyz for the reason that a replica is not ready. The status includes a reason only if the fault is the
+ * replica's own.
+ */
 async function whyNotReady(
   address: string,
   { ready, reason }: JsonFields,
@@ -207,7 +214,10 @@ export function leaderOf(reports: readonly ReplicaReport[]): number {
   return reports.find((report) => textOf(report, 'role') === 'leader')?.id ?? 0;
 }
 
-/** Returns what `read` makes of the body. @throws KvdError, CliError unavailable */
+/**
+ * Sends a request to the endpoints in turn, and returns the response body as parsed by `read`.
+ * @throws KvdError, CliError unavailable
+ */
 export async function askCluster<T>(
   reach: Reach,
   read: (body: string) => T,

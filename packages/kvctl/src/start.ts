@@ -1,9 +1,9 @@
 /**
- * The program behind `npm start`: a local cluster in the foreground. It starts the replicas, loads the sample
- * data at the first start, says when the cluster is ready, shows what happens, and stops all replicas when it
- * is told to. It ends when none runs any more.
+ * The program behind `npm start`: runs a local cluster in the foreground. It starts the replicas, loads the sample data
+ * on the first start, reports when the cluster is ready, shows events, and stops all replicas when it receives a
+ * signal. It exits when no replica is running.
  *
- * It never restarts a replica by itself. When it is killed (kill -9), its replicas go on. The next start, and
+ * It never restarts a replica on its own. If it is killed (kill -9), its replicas keep running. The next start, and
  * `kvctl cluster down`, find them by their pid files.
  */
 import { connect, type KvdClient } from '@kvd/client';
@@ -29,11 +29,11 @@ const STRAGGLERS_MS = 15_000;
 const WATCH_MS = 500;
 
 /**
- * How long no replica may run before `npm start` ends. `kvctl cluster restart` of the only one takes less
- * time.
+ * `npm start` exits once no replica has been running for this long. `kvctl cluster restart` of a sole replica takes
+ * less time.
  */
 const RESTART_MS = 3_000;
-/** A key that does not exist. Deleting it shows that writes are answered. */
+/** A key that does not exist. Deleting it verifies that the cluster accepts writes. */
 const PROBE_KEY = new Uint8Array([0]);
 
 class Foreground {
@@ -104,7 +104,7 @@ class Foreground {
     const startMs = performance.now();
     await until(Number.POSITIVE_INFINITY, () => {
       const isSettled = ready.size + failures.length === ids.length;
-      // Founding needs all replicas. If one ended, the cluster will never be ready.
+      // Founding requires all replicas. If one has exited, the cluster will never become ready.
       if (failures.length > 0 && ready.size === 0 && (isSettled || !this.cluster.layout.sampleLoaded))
         throw failures[0];
       return (
@@ -142,8 +142,8 @@ class Foreground {
   }
 
   /**
-   * Notes that the sample is loaded only at the end. If it is interrupted, the next start loads it again,
-   * which does no harm.
+   * The sample is marked as loaded only at the end. After an interruption the next start loads it again, which is
+   * harmless.
    */
   private async loadSample(client: KvdClient): Promise<void> {
     if (this.cluster.layout.sampleLoaded) return;
@@ -209,7 +209,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
     .parseAsync([...own]);
   if ('help' in args && args.help) return EXIT.done;
   const { dir, replicas, port, secure, f: failRate } = args;
-  // Not among the flags: those are kept for later starts.
+  // Passed in the environment, because flags are saved for later starts.
   if (failRate !== undefined) process.env.KVD_CHAOS_FAIL_RATE = failRate || '0.25';
   const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags });
   const release = takeOwnership(cluster.dir);

@@ -1,6 +1,6 @@
 /**
- * Tells a command that runs until it is stopped when to end: at SIGINT, SIGTERM, SIGHUP, SIGQUIT, or when its
- * shell says so.
+ * Signal handling and cancellation for long-running commands, which stop on SIGINT, SIGTERM, SIGHUP or SIGQUIT, or when
+ * `kvctl shell` aborts them.
  */
 import { constants } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,7 +9,7 @@ import type { ExitCode } from './errors.js';
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const;
 export type StopSignal = (typeof SIGNALS)[number];
 
-/** Listens from its construction until end(). Until then the signals do not end the process. */
+/** Handles the signals from construction until end(). During that time they do not terminate the process. */
 export class Stop {
   readonly signal: AbortSignal;
   private readonly controller = new AbortController();
@@ -25,17 +25,19 @@ export class Stop {
     parent?.addEventListener('abort', this.onParent);
   }
 
-  /** The first signal. Null: there was none. */
+  /** The first signal received, or null. */
   get by(): StopSignal | null {
     return this.stoppedBy;
   }
 
-  /** 128 and the number of the signal, as in a shell. */
+  /** 128 plus the signal number, as in a shell. */
   get exitCode(): number {
     return exitCodeOfSignal(this.stoppedBy ?? 'SIGINT');
   }
 
-  /** Calls `task` for every signal, and at once if one came already. Returns a function that ends this. */
+  /**
+   * Calls `task` for every signal, and immediately if one has already arrived. Returns a function that unsubscribes.
+   */
   each(task: (name: StopSignal) => void): () => void {
     this.tasks.add(task);
     if (this.stoppedBy !== null) task(this.stoppedBy);
@@ -55,8 +57,8 @@ export class Stop {
 }
 
 /**
- * Runs `work` until it ends or is stopped. Once it is stopped, its errors do not count, and the signal
- * decides.
+ * Runs `work` until it finishes or is stopped. Once it is stopped, its errors are ignored and the signal determines the
+ * exit code.
  */
 export async function stoppable(
   parent: AbortSignal | undefined,
@@ -78,8 +80,8 @@ export function exitCodeOfSignal(name: NodeJS.Signals): number {
 }
 
 /**
- * Waits for `work` until `signal` fires. The work itself goes on, so it must not change anything. @throws
- * Error when the signal fires first
+ * Waits for `work` until `signal` aborts. The work itself is not canceled, so it must be read-only.
+ * @throws Error if the signal aborts first
  */
 export function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   if (signal === undefined) return work;
@@ -96,7 +98,7 @@ export function anyAborted(...signals: readonly AbortSignal[]): Promise<void> {
   });
 }
 
-/** Asks again and again until `isDone` says yes. False when the time was over first. */
+/** Polls until `isDone` returns true. Returns false on timeout. */
 export async function until(
   timeoutMs: number,
   isDone: () => boolean | Promise<boolean>,

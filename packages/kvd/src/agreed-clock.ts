@@ -1,24 +1,26 @@
 /**
- * The time that goes into the log: when jobs may begin, and when changes were made. A machine whose clock is an hour ahead
- * must begin no job early, and clocks are set back and forth.
+ * The clock for timestamps that go into the log: when jobs may start, and when changes were made. It tolerates clock
+ * skew and clock jumps: a machine whose clock is an hour ahead must not start jobs early, and clocks get set backward
+ * and forward.
  *
- * So it goes on steadily, and follows the clocks of most replicas, or this one's if no other is there. A jump counts once it
- * has lasted: the other replicas are asked every few seconds, and a clock that is alone has nobody to ask.
+ * It therefore advances with the monotonic clock, and follows the wall clocks of the majority of replicas, or the local
+ * wall clock if no other replica is reachable. A jump is adopted only once it has lasted for a while: peers are polled
+ * every few seconds, and a replica on its own has no other clock to compare with.
  */
 import { type Clocks, SYSTEM } from './live/wall-clock.js';
 
-/** Clocks that are kept right differ by less. */
+/** Properly synchronized clocks differ by less than this. */
 const NEAR_MS = 500;
 const PATIENCE_MS = 15_000;
 const PATIENCE_ALONE_MS = 300_000;
 
 export class AgreedClock {
   readonly #clocks: Clocks;
-  /** By how much this machine's clock is ahead of most; null: nobody has answered. */
+  /** How far this machine's clock is ahead of the majority, or null if no peer has responded. */
   readonly #aheadMs: () => number | null;
-  /** This clock minus the steady one. */
+  /** This clock minus the monotonic clock. */
   #offsetMs: number;
-  /** Since when another time is wanted, by the steady clock; null: this one is right. */
+  /** The monotonic time since which this clock has differed from its target, or null if it matches. */
   #wrongSinceMs: number | null = null;
   #hasAgreed = false;
 
@@ -28,14 +30,14 @@ export class AgreedClock {
     this.#offsetMs = clocks.wallMs() - clocks.steadyMs();
   }
 
-  /** Called on every tick. Whole milliseconds since 1970. */
+  /** Returns integer milliseconds since 1970. Called on every tick. */
   nowMs(): number {
     const steadyMs = this.#clocks.steadyMs();
     const aheadMs = this.#aheadMs();
     const wantedMs = this.#clocks.wallMs() - (aheadMs ?? 0) - steadyMs;
     const isNear = Math.abs(wantedMs - this.#offsetMs) < NEAR_MS;
     this.#wrongSinceMs ??= steadyMs;
-    // The first answer after a start is believed at once: until then, nobody knew better.
+    // The first peer measurement after startup is adopted at once, because there was no better information before.
     const patienceMs = aheadMs === null ? PATIENCE_ALONE_MS : this.#hasAgreed ? PATIENCE_MS : 0;
     if (isNear || steadyMs - this.#wrongSinceMs >= patienceMs) {
       this.#offsetMs = wantedMs;

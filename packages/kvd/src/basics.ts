@@ -1,4 +1,4 @@
-/** Small things that many parts of the daemon need. */
+/** Small utilities shared across the daemon. */
 import { once } from 'node:events';
 import type { AddressInfo, ListenOptions, Server } from 'node:net';
 import type { LogEntry, Slot } from '@kvd/paxos';
@@ -16,7 +16,7 @@ export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Waits for `work`, but at most `ms`. Null: it took longer. */
+/** Waits for `work` for at most `ms`. Returns null on timeout. */
 export async function within<T>(ms: number, work: Promise<T>): Promise<T | null> {
   let timer: NodeJS.Timeout | undefined;
   const deadline = new Promise<null>((resolve) => {
@@ -25,7 +25,7 @@ export async function within<T>(ms: number, work: Promise<T>): Promise<T | null>
   return Promise.race([work, deadline]).finally(() => clearTimeout(timer));
 }
 
-/** Counts what tokens hold of something that has a limit. Those who hold little have a reserve (hasRoomFor). */
+/** Tracks each token's usage of a limited resource. Tokens that use little of it may draw on a reserve (hasRoomFor). */
 export class Shares {
   readonly #held = new Holdings();
   #all = 0;
@@ -36,7 +36,7 @@ export class Shares {
     return hasRoomFor(this.#held.of(token) + size - 1, this.#all + size - 1, this.max);
   }
 
-  /** Returns the function that gives it back. */
+  /** Acquires capacity and returns the function that releases it. */
   take(token: TokenId, size = 1): () => void {
     const count = (change: number): void => {
       this.#all += change;
@@ -49,7 +49,7 @@ export class Shares {
 
 const REMEMBERED_MAX = 10_000;
 
-/** Adds to a map that strangers can fill. It keeps the latest. */
+/** Inserts into a bounded map that unauthenticated clients can fill. Evicts the oldest entry when the map is full. */
 export function remember<Key, Value>(map: Map<Key, Value>, key: Key, value: Value): void {
   map.delete(key);
   map.set(key, value);
@@ -57,18 +57,21 @@ export function remember<Key, Value>(map: Map<Key, Value>, key: Key, value: Valu
   if (map.size > REMEMBERED_MAX && oldest !== undefined) map.delete(oldest);
 }
 
-/** Lets a server listen. @throws Error as Node.js has it (EADDRINUSE, …) */
+/**
+ * Starts listening on a server.
+ * @throws Error the unchanged Node.js error (EADDRINUSE, …)
+ */
 export async function listen(server: Server, where: ListenOptions): Promise<AddressInfo> {
   await once(server.listen(where), 'listening');
   return server.address() as AddressInfo;
 }
 
-/** A whole number between these two, in a schema. */
+/** A schema for an integer from `min` to `max`, inclusive. */
 export function integerIn(min: number, max = Number.POSITIVE_INFINITY): v.GenericSchema<number> {
   return v.pipe(v.number(), v.integer(), v.minValue(min), v.maxValue(max));
 }
 
-/** Reads slots of the log: at least one if it has the first, and about `bytesMax`. */
+/** Reads about `bytesMax` of log entries, and at least one if the log contains slot `from`. */
 export function readLog(
   log: Pick<LogStore, 'read'>,
   from: Slot,

@@ -1,8 +1,7 @@
 /**
- * Makes roles of the replica fail on purpose, for drills and demos. Every intervalMs one of the roles fails
- * with the probability failRate, and is rebuilt from disk after downMs. A role that is down does not fail
- * again. Off by default (failRate 0). The replica itself drops and rebuilds its roles. Disk and network are
- * not touched here.
+ * Fault injection for drills and demos. Every intervalMs, one of the replica's Paxos roles fails with probability
+ * failRate, and is rebuilt from disk after downMs. A role that is down does not fail again. Off by default (failRate
+ * 0). The replica itself drops and rebuilds its roles. No disk or network faults are injected here.
  */
 import type { PaxosRole, Random, ReplicaApi } from '@kvd/replica';
 import type { Fields } from './basics.js';
@@ -16,7 +15,7 @@ interface ChaosPorts {
   readonly log: (event: string, fields: Fields) => void;
 }
 
-/** Stands for the timer of a role that stays down until somebody restores it. */
+/** A placeholder timer for a role that stays down until it is explicitly restored. */
 const FOR_GOOD = { cancel: (): void => undefined };
 
 export class Chaos {
@@ -47,7 +46,7 @@ export class Chaos {
     return this.#kills;
   }
 
-  /** Changes the settings. Roles that are down come back when they were going to. */
+  /** Changes the settings. Roles that are down are still restored at their scheduled times. */
   configure(settings: ChaosSettings): void {
     this.#settings = settings;
     this.#ports.log('chaos-set', { ...settings });
@@ -68,12 +67,12 @@ export class Chaos {
     this.#ports.replica.restoreRole(role);
   }
 
-  /** Makes this replica stand for leader now, without probing first. Two replicas then compete. */
+  /** Makes this replica campaign for leadership now, skipping the probe (Raft: pre-vote). Two replicas then compete. */
   campaign(): void {
     this.#ports.replica.campaign();
   }
 
-  /** Ends all failures and restores, because the replica is about to stop. */
+  /** Cancels all scheduled failures and restores, because the replica is about to stop. */
   stop(): void {
     this.#stopped = true;
     this.#next?.cancel();
@@ -113,7 +112,7 @@ export class Chaos {
   }
 }
 
-/** A repeatable random generator (mulberry32), for --chaos-seed. */
+/** A deterministic pseudorandom generator (mulberry32), for --chaos-seed. */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;
   return () => {

@@ -15,7 +15,7 @@ export const systemClock: Clock = {
   },
 };
 
-/** Runs a task again and again, each time `ms` after it has ended. */
+/** Runs a task periodically, waiting `ms` after the end of each run. */
 export function every(clock: Clock, ms: number, task: () => Promise<void> | void): Timer {
   let timer: Timer | null;
   const plan = (): void => {

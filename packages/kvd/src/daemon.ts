@@ -1,7 +1,7 @@
 /**
- * Puts a daemon together and takes it apart: the data directory, the replica, its connections and the HTTP
- * server. It decides only the order. Several daemons can run in one process: nothing here is global, and
- * nothing ends the process (main.ts does).
+ * Assembles and shuts down a daemon: the data directory, the replica, its connections and the HTTP server. This file
+ * decides only the order. Several daemons can run in one process: nothing here is global, and nothing exits the process
+ * (main.ts does).
  */
 import { Socket } from 'node:net';
 import { join } from 'node:path';
@@ -90,52 +90,52 @@ export interface DaemonPorts {
   readonly log: DaemonLog;
   /** The version of kvd, for /v1/status and the metrics. */
   readonly version: string;
-  /** The directory of the cluster on this machine that kvctl runs this replica for. Default: none. */
+  /** The directory of the local cluster, if kvctl runs this replica as part of one. Default: none. */
   readonly localCluster?: string;
-  /** Does the replica run inside a program, which needs no port to reach it? Default: no. */
+  /** Whether the replica is embedded in a host program, which needs no port to reach it. Default: false. */
   readonly isEmbedded?: boolean;
-  /** Is told what the disk is waited for. */
+  /** Called with the reason while startup is waiting for the disk. */
   readonly onWait?: OnWait;
 }
 
 export interface Daemon {
-  /** HOST:PORT where peers and clients reach it. */
+  /** The HOST:PORT advertised to peers and clients. */
   readonly address: string;
   /** The address that it is bound to. */
   readonly listening: HostPort;
-  /** Resolves with the exit code once all has ended: after stop(), or because the daemon cannot go on. */
+  /** Resolves with the exit code once shutdown is complete, after stop() or after a fatal failure. */
   readonly ended: Promise<ExitCode>;
-  /** Why the daemon ends by itself, or empty. */
+  /** Why the daemon is shutting down on its own, or an empty string. */
   readonly failure: string;
-  /** Would a new start help, without anybody's work? */
+  /** Whether a restart would help without operator intervention. */
   readonly startsAgain: boolean;
-  /** The same options. A replica that has to learn everything anew is also told whom to ask. */
+  /** The options for a restart: the same ones, plus peers to join in case the replica must resync from scratch. */
   readonly optionsOfNextStart: KvdOptions;
   status(): ReplicaStatus;
-  /** The answer of GET /v1/status. */
+  /** The response of GET /v1/status. */
   report(): Fields;
-  /** Serves a client that did not come by the port. */
+  /** Serves a client that did not connect through the TCP port. */
   readonly takeClient: UpgradeHandler;
-  /** Hands over leadership, flushes, and closes everything. May be called twice. */
+  /** Transfers leadership, flushes, and closes everything. May be called more than once. */
   stop(): Promise<ExitCode>;
 }
 
-/** Where a replica listens that has no port. */
+/** The placeholder listen address of a replica that has no port. */
 const NOWHERE: HostPort = { host: '127.0.0.1', port: 0 };
 
-/** Connections of strangers that are ended are logged once in this time. */
+/** Evictions of unauthenticated connections are logged at most once in this interval. */
 const STRANGERS_LINE_MS = 10_000;
-/** Time limits of the steps of a stop. */
+/** Timeouts of the shutdown steps. */
 const HAND_OVER_MS = 2_000;
 const LAST_ANSWERS_MS = 500;
 const CLOSE_CONNECTIONS_MS = 1_000;
 const CLOSE_STORES_MS = 1_500;
 
 /**
- * Starts a daemon. Resolves once it takes requests: the directory is open and verified, and the port is
- * bound. There need not be a quorum.
+ * Starts a daemon. Resolves once it accepts requests: the data directory is open and verified, and the port is bound.
+ * There need not be a quorum.
  *
- * @throws StartError with the exit code. Nothing is left open then.
+ * @throws StartError with the exit code. Nothing is left open in that case.
  */
 export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
   const trace = traceTo(ports.log.logger);
@@ -169,7 +169,7 @@ class RunningDaemon implements Daemon {
   readonly #state: KvState | null;
   readonly #notes: DirectoryNotes;
   readonly #trace: Trace;
-  /** Null: without TLS. */
+  /** Null without TLS. */
   readonly #certificates: Certificates | null;
   readonly #version: string;
   readonly #startedMs = performance.now();
@@ -194,9 +194,9 @@ class RunningDaemon implements Daemon {
   readonly #peerFacts: PeerFacts;
   readonly #logReaders = new LogReaders(() => performance.now());
 
-  /** What archives still need of the log, when they are away for long. */
+  /** Retains the log entries that archivers still need when they are offline for a long time. */
   readonly #keptLog: KeptLog;
-  /** What is done now and then, until the stop. */
+  /** Periodic background tasks, canceled at shutdown. */
   readonly #chores: Timer[] = [];
   readonly #loopLag = new LoopLag((seconds) => this.#metrics.loopLagged(seconds));
   readonly #metrics: Metrics;
@@ -205,14 +205,14 @@ class RunningDaemon implements Daemon {
   readonly #admission: AdmissionRules;
   readonly #connections: Connections;
 
-  /** Null: the etcd API is not served, or not yet. */
+  /** Null if the etcd API is disabled or not yet started. */
   #etcd: EtcdDoor | null = null;
-  /** Null: kvctl does not run this replica. */
+  /** Null unless kvctl runs this replica. */
   readonly #slowLog: SlowLog | null;
   readonly #local: LocalRoutes | null;
   readonly #clientBytes = new SocketBytes();
   readonly #ticker: Ticker;
-  /** Was the disk full when the state failed last? That is no damage. */
+  /** Whether the disk was full at the last failure of the state store. Such a failure is not corruption. */
   #stateLackedRoom = false;
   #lastLeader = 0;
   #lastWelcome = '';
@@ -226,8 +226,8 @@ class RunningDaemon implements Daemon {
     trace: Trace,
     certificates: Certificates | null,
   ) {
-    // The order: what the replica is made of, the replica, what watches it, then the doors. A part may name a later one
-    // only in a function, and none of those is called before the start.
+    // Construction order: the replica's dependencies, the replica, its monitors, then the entry points. A component may
+    // refer to a later one only inside a callback, and no callback runs before the start.
     this.#options = options;
     this.#directory = directory;
     const { state } = directory.opened;
@@ -256,7 +256,7 @@ class RunningDaemon implements Daemon {
     this.#recorder = new WorkRecorder(options.id, nowMs, () => this.#live.onSteps());
     this.#replica = this.#createReplica(options);
     this.#keptLog = this.#createKeptLog(options);
-    // Nobody reads the log of a witness.
+    // A witness has no log readers.
     if (this.#state !== null) this.#replica.logReadFrom = () => this.#keptLog.logNeededFrom;
     this.#peerFacts = this.#createPeerFacts(options.dataDirectory);
     this.#slots = new SlotInquiry(this.#replica, this.#recorder.times, systemClock);
@@ -353,14 +353,14 @@ class RunningDaemon implements Daemon {
   };
 
   /**
-   * Binds the port and starts the ticks. Null: the replica has no port.
-   * @throws StartError when the address cannot be bound
+   * Binds the port and starts the ticker. `where` is null if the replica has no port.
+   * @throws StartError if the address cannot be bound
    */
   async run(where: HostPort | null): Promise<void> {
     try {
       this.listening = where === null ? NOWHERE : await bindPort(this.#http, where, this.#trace);
-      // Opened only now: if this machine is a copy of another one and cannot have the address, it must not
-      // vote in the place of the original.
+      // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
+      // it must not vote in place of the original.
       this.#mesh.isCutOff = false;
       if (this.#options.etcd !== null) this.#etcd = await this.#openEtcd(this.#options.etcd);
     } catch (error) {
@@ -368,7 +368,7 @@ class RunningDaemon implements Daemon {
       throw error;
     }
     const { dataDirectory } = this.#options;
-    // These two must run before the log is cut for the first time.
+    // These two must run before the log is first truncated.
     this.#chores.push(keepInFile(this.#logReaders, join(dataDirectory, 'log-readers'), systemClock));
     await this.#keptLog.start();
     this.#ticker.start();
@@ -381,7 +381,7 @@ class RunningDaemon implements Daemon {
     this.#connections.start(
       (token) => this.#replica.refusalOf(ANY_TOKEN, token)?.code !== 'KVD_UNAUTHENTICATED',
     );
-    // Without a port it is alone, and has nobody to wait for.
+    // A replica without a port is the only member, so it has no peers to wait for.
     if (where === null) this.#replica.campaign();
     this.#notes.scrub(() => this.#tableWatch?.hurry());
     const exposure = this.#exposure();
@@ -437,7 +437,7 @@ class RunningDaemon implements Daemon {
     const rival = new Rival({
       status: this.status,
       certificates: this.#certificates,
-      // Once the replica has stopped nobody writes here any more.
+      // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
       giveWay: (cluster) =>
         void (this.#stopping ??= this.#stop(EXIT.removed, () => {
           this.startsAgain = this.#notes.giveWay(cluster);
@@ -457,7 +457,7 @@ class RunningDaemon implements Daemon {
       },
       onRival: (theirs) => void rival.onDialled(theirs),
     });
-    // These addresses count until the replica knows a configuration.
+    // These addresses are used until the replica learns a configuration.
     mesh.isCutOff = true;
     mesh.setPeers(this.#firstPeers().map((peer) => dial.find(({ id }) => id === peer.id) ?? peer));
     return mesh;
@@ -489,7 +489,7 @@ class RunningDaemon implements Daemon {
 
   #createReplica(options: KvdOptions): Replica {
     const { opened } = this.#directory;
-    // The stores report to objects that are created after the replica, hence the functions.
+    // The stores report to objects that are created after the replica, hence the callbacks.
     const observer: StorageObserver = {
       logWriting: () => {
         this.#slowness.writeBegan();
@@ -526,7 +526,7 @@ class RunningDaemon implements Daemon {
         onFailure: (failure) => {
           if (failure.kind === 'state') this.#stateLackedRoom = this.#room.lastBytes !== null;
           if (failure.kind === 'removed') return this.#notes.onRemoved(failure.slot);
-          // A copy of the directory was in use twice, and the other process is gone. So a new start helps.
+          // Two processes ran on copies of the same directory and the other one is gone, so a restart helps.
           if (failure.kind === 'rolled-back') this.startsAgain = this.#mesh.whyMuted() !== '';
           if (failure.kind === 'state' && isUnreadable(failure.error)) this.#tableWatch?.hurry();
           this.#guard.onFailure(failure);
@@ -551,7 +551,7 @@ class RunningDaemon implements Daemon {
     });
   }
 
-  /** What the daemons tell each other. Nothing that keeps data safe depends on it. */
+  /** Dispatches a daemon-to-daemon message. Data safety does not depend on these messages. */
   #onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
     try {
       this.#live.onOwnerMessage(from, topic, body);
@@ -703,7 +703,7 @@ class RunningDaemon implements Daemon {
   }
 
   /**
-   * Judges by the state here if there is one. Asking the leader would show up as a request to those who watch.
+   * Authorizes against the local state if there is one. Asking the leader would show up as a request in the live view.
    */
   #refusalOfWatcher(token: TokenId): Refusal | null | Promise<Refusal | null> {
     return (this.#state === null ? this.#door : this.#replica).refusalOf(ADMIN, token);
@@ -742,7 +742,7 @@ class RunningDaemon implements Daemon {
     return welcomeOf(this.status(), this.#firstPeers());
   }
 
-  /** The replicas to talk to, and to send clients to, before the members are known. */
+  /** The replicas to connect to, and to direct clients to, until the membership is known. */
   #firstPeers(): readonly PeerAddress[] {
     const { founding, contacts } = this.#directory;
     return [...new Map([...(founding ?? []), ...contacts].map((peer) => [peer.id, peer])).values()];
@@ -757,7 +757,7 @@ class RunningDaemon implements Daemon {
       this.#lastLeader = welcome.leaderId;
       const { leader, why } = this.#recorder.leadership;
       this.#metrics.leaderChanged(leader === this.#options.id && !why.includes('handed over'));
-      // Later, because this is called from within the replica.
+      // Deferred, because this is called from within the replica.
       setImmediate(() => this.#door.learn());
     }
     const text = JSON.stringify(welcome);
@@ -777,7 +777,7 @@ class RunningDaemon implements Daemon {
   #giveUp(reason: string, exitCode: ExitCode = EXIT.storage): void {
     this.failure = reason;
     this.#log('error', 'giving-up', { reason, exitCode });
-    // Later, because this is called from within the replica.
+    // Deferred, because this is called from within the replica.
     setImmediate(() => {
       this.#stopping ??= this.#stop(exitCode);
     });
@@ -791,8 +791,8 @@ class RunningDaemon implements Daemon {
   }
 
   /**
-   * Closes all parts, from the ports to the disk, so that no part answers for one that is closed. `onSilent` is called
-   * once the replica answers nobody.
+   * Closes all components, from the ports down to the disk, so that none serves requests on behalf of a closed one.
+   * `onSilent` is called once the replica has stopped responding.
    */
   async #takeApart(onSilent?: () => void): Promise<void> {
     this.#local?.stop();
@@ -801,7 +801,7 @@ class RunningDaemon implements Daemon {
     this.#tableWatch?.stop();
     this.#certificates?.stop();
     for (const chore of this.#chores) chore.cancel();
-    // Before the replica stops: it will soon refuse all requests.
+    // Do this before the replica stops, because it will soon reject all requests.
     this.#etcd?.retire();
     await within(HAND_OVER_MS, new Promise<void>((resolve) => this.#replica.stop(resolve)));
     onSilent?.();

@@ -1,13 +1,12 @@
 /**
- * Why the daemon ends, as its exit code. Scripts and supervisors rely on these numbers (docs/OPERATIONS.md).
- *   They never change their meaning.
+ * The daemon's exit codes. Scripts and supervisors rely on these numbers (docs/OPERATIONS.md), so their meanings never
+ * change.
  */
 
 export const EXIT = {
   clean: 0,
   /**
-   * Wrong flags, environment or configuration file, or a founding list that differs from the one written
-   * down.
+   * Invalid flags, environment or configuration file, or a list of founding members that differs from the stored one.
    */
   badUsage: 2,
   /** The data directory belongs to another replica or cluster, has a newer format, or is locked. */
@@ -17,13 +16,13 @@ export const EXIT = {
   portTaken: 5,
   /** The replica was removed from the cluster. */
   removed: 6,
-  /** A bug of kvd (EX_SOFTWARE of sysexits.h). The process stops before it can do harm. */
+  /** A bug in kvd (EX_SOFTWARE in sysexits.h). The process stops before it can do harm. */
   internal: 70,
 } as const;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
-/** An error that ends a start. People see its message, without a stack. */
+/** An error that aborts startup. Its message is shown to the user without a stack trace. */
 export class StartError extends Error {
   constructor(
     readonly exitCode: ExitCode,

@@ -1,6 +1,7 @@
 /**
- * Gives back memory soon after it was needed. V8 looks for garbage when its heap grows. So it keeps the bytes of large
- * values, which lie outside of that heap, and all that a flood of requests has left behind.
+ * Triggers garbage collection so that memory is released soon after use. V8 collects only when its heap grows, so it
+ * would otherwise retain the buffers of large values, which are off-heap, and everything that a burst of requests left
+ * behind.
  */
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -8,30 +9,30 @@ import { MIB } from './basics.js';
 import { type Clock, every, type Timer } from './clock.js';
 
 const LOOK_MS = 1_000;
-/** So many more bytes than after the last collection are worth another one. */
+/** This much growth since the last collection justifies another one. */
 const GROWN_BYTES = 128 * MIB;
-/** After so many looks another one may help, since what was in use then may be garbage now. */
+/** After this many checks another collection may help, since what was live at the last one may be garbage now. */
 const LOOKS_MIN = 3;
 const LOOKS_MAX = 600;
-/** The process stands still for about a millisecond for each MiB of the heap. With a larger one, V8 has to decide. */
+/** A collection pauses the process for about 1 ms per MiB of heap. For a larger heap, the decision is left to V8. */
 const HEAP_BYTES_MAX = 128 * MIB;
-/** A replica is calm while it takes less than this share of a core. */
+/** A replica is idle while it uses less than this fraction of a core. */
 const CALM_SHARE = 0.2;
-/** It collects after so many calm looks: soon, and when the requests of the flood have timed out. */
+/** Collect after this many consecutive idle checks: once early, and once the requests of the burst have timed out. */
 const CALM_LOOKS = [5, 70];
-/** Then so many more bytes than after the last collection are worth another one. */
+/** When idle, this much growth since the last collection justifies another one. */
 const LEFT_OVER_BYTES = 32 * MIB;
-/** After a flood most of the heap is garbage, which takes no time. */
+/** After a burst most of the heap is garbage, which adds nothing to the pause. */
 const CALM_HEAP_BYTES_MAX = 4 * HEAP_BYTES_MAX;
 
 export function collectGarbage(clock: Clock): Timer {
-  // The function is there in contexts that are made after the flag was set.
+  // `gc` is available in contexts that are created after the flag is set.
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const afterFlood = collectWhenCalm(collect);
   let leftBytes = 0;
   let looks = 0;
-  /** Doubled when a collection was in vain, though nothing had grown. */
+  /** Doubled after a collection that freed little and was not triggered by growth. */
   let looksWanted = LOOKS_MIN;
   return every(clock, LOOK_MS, () => {
     afterFlood();
@@ -49,7 +50,7 @@ export function collectGarbage(clock: Clock): Timer {
   });
 }
 
-/** Returns what is to be called at each look. */
+/** Returns the function to call on each check. */
 function collectWhenCalm(collect: () => void): () => void {
   let left = process.memoryUsage();
   let cpu = process.cpuUsage();
@@ -64,7 +65,7 @@ function collectWhenCalm(collect: () => void): () => void {
     const isQuick = left.heapUsed <= HEAP_BYTES_MAX && now.heapUsed <= CALM_HEAP_BYTES_MAX;
     if (!isQuick || takenOf(now) - takenOf(left) < LEFT_OVER_BYTES) return;
     collect();
-    // A second one moves together what the first has left, and frees the pages.
+    // A second collection compacts what the first one left and frees the pages.
     if (process.memoryUsage().heapUsed <= HEAP_BYTES_MAX) collect();
     left = process.memoryUsage();
     cpu = process.cpuUsage();

@@ -1,6 +1,5 @@
 /**
- * Checks the health of a kvd. Finds its address as kvd does: in its flags, environment and configuration
- * file.
+ * Runs a health check against kvd, finding its address as kvd does: from its flags, environment and configuration file.
  */
 import { httpGet } from './network/http-get.js';
 import { formatAddress, type HostPort, isUnspecified, parseAddress } from './options/addresses.js';
@@ -25,7 +24,7 @@ export async function askKvd(
   path: string,
 ): Promise<{ readonly status: number; readonly text: string }> {
   const { where, hasTls } = await whereItListens(flags);
-  // It asks the process on this machine. An expired certificate does not make that unhealthy.
+  // This checks the process on this machine, which an expired certificate does not make unhealthy.
   const tls = hasTls ? { rejectUnauthorized: false } : null;
   return httpGet(formatAddress(where), path, ANSWER_MS_MAX, tls);
 }

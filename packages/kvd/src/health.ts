@@ -1,20 +1,20 @@
 /**
- * The health check of the Docker image. `node health.js [PATH]` asks the kvd of this container, by default
- * /livez, and exits with 0 when the answer is 200. It runs every few seconds, so it loads the parser of kvd's options
- * only when the port is not plain to see.
+ * The health check of the Docker image. `node health.js [PATH]` requests PATH (default: /livez) from the kvd in this
+ * container, and exits with 0 if the status is 200. It runs every few seconds, so it loads kvd's option parser only if
+ * the port cannot be determined without it.
  */
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import http from 'node:http';
 
-/** The flags of kvd: the first process of its container, or the one behind an init (docker run --init). */
+/** Returns the flags of kvd, which is the container's first process or runs under an init (docker run --init). */
 function flagsOfKvd(): string[] {
   const words = readFileSync('/proc/1/cmdline', 'utf8').split('\0').slice(0, -1);
   const at = words.findIndex((word) => /(^|\/)kvd$/.test(word));
   return at < 0 ? [] : words.slice(at + 1);
 }
 
-/** The port, if nothing but KVD_LISTEN sets it; null: only the parser of the options can find it. */
+/** Returns the port if KVD_LISTEN alone determines it, or null if the option parser is needed. */
 function plainPort(flags: readonly string[]): string | null {
   const isElsewhere =
     flags.some((flag) => /^--(listen|config|tls)/.test(flag)) ||

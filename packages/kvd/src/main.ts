@@ -1,6 +1,6 @@
 /**
- * Runs one daemon as a process: reads the command line, prints the ready line, handles signals, and ends with
- * the exit code. Users see no stack trace unless the log level is debug.
+ * The entry point of the `kvd` process, which runs one daemon: parses the command line, prints the ready line, handles
+ * signals, and exits with the exit code. Users see no stack trace unless the log level is debug.
  */
 import { messageOf } from './basics.js';
 import { type Daemon, startDaemon } from './daemon.js';
@@ -11,14 +11,14 @@ import { requireReplicaPlatform } from './platform.js';
 import { buildVersion, exitOnFault, growHeapFreely, startOnceFree, STOP_DEADLINE_MS } from './program.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
-/** Prints one line on stderr and ends the process. */
+/** Prints one line on stderr and exits. */
 function refuse(error: unknown): never {
   const reason = messageOf(error);
   process.stderr.write(`kvd: ${reason}\n`);
   process.exit(error instanceof StartError ? error.exitCode : EXIT.internal);
 }
 
-/** The first signal stops the daemon in order. The second one ends the process at once. */
+/** The first signal starts a graceful shutdown. The second exits immediately. */
 function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
   let signals = 0;
   const onSignal = (signal: NodeJS.Signals, number: number): void => {
@@ -41,12 +41,13 @@ function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
   };
   process.on('SIGTERM', onSignal);
   process.on('SIGINT', onSignal);
-  // By default Node.js opens its debugger at this signal, for every user of the machine.
+  // By default this signal makes Node.js open its debugger, which every user of the machine could access.
   process.on('SIGUSR1', () => undefined);
 }
 
 /**
- * Stdin is a pipe from the process that started this one. It ends when that process ends, for whatever reason.
+ * Stops the daemon when stdin closes. Stdin is a pipe from the parent process, so it closes when the parent exits for
+ * any reason.
  */
 function endWithStdin(running: () => Daemon | null): void {
   process.stdin.on('error', () => undefined);
@@ -75,7 +76,7 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
   let exitCode = await daemon.ended;
   while (daemon.startsAgain) {
     const again = daemon.optionsOfNextStart;
-    // Until the replica runs again, a signal ends the process at once.
+    // Until the replica is running again, a signal exits the process immediately.
     daemon = null;
     daemon = await startOnceFree(again, ports);
     exitCode = await daemon.ended;

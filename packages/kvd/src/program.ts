@@ -1,4 +1,4 @@
-/** What every process with a replica needs, whoever started it. */
+/** Setup shared by every process that runs a replica, whether standalone or embedded. */
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
@@ -8,7 +8,7 @@ import { EXIT, type StartError } from './exit-codes.js';
 import type { DaemonLog } from './log/log.js';
 import type { KvdOptions } from './options/options.js';
 
-/** A stop that takes longer is cut off. The log is synced, so no acknowledged write is lost. */
+/** A shutdown that takes longer is aborted. The log is synced, so no acknowledged write is lost. */
 export const STOP_DEADLINE_MS = 4_800;
 
 /**
@@ -18,7 +18,7 @@ export const STOP_DEADLINE_MS = 4_800;
  */
 const HEAP_GROWING_PERCENT = 400;
 
-/** The version with its commit, which the build wrote. */
+/** The version and commit, as written by the build. */
 export function buildVersion(): string {
   return readFileSync(new URL('../../../bin/dist/version', import.meta.url), 'utf8').trim();
 }
@@ -27,7 +27,7 @@ export function growHeapFreely(): void {
   setFlagsFromString(`--heap-growing-percent=${HEAP_GROWING_PERCENT}`);
 }
 
-/** Logs an error that nobody has caught, and ends the process. */
+/** Logs any uncaught error and exits the process. */
 export function exitOnFault(log: DaemonLog): void {
   const onFault = (error: unknown): void => {
     const fault = error instanceof Error ? error : new Error(String(error));
@@ -40,15 +40,15 @@ export function exitOnFault(log: DaemonLog): void {
   process.on('unhandledRejection', onFault);
 }
 
-// Starts a daemon whose directory another process may still have for a moment.
+// Starts a daemon whose data directory may still be locked briefly by another process.
 
-/** A replica that has just ended may still have the directory, and gives it back in this time. */
+/** A replica that is shutting down may still hold the directory lock, and releases it within this time. */
 const LOCKED_MS_MAX = STOP_DEADLINE_MS + 1_200;
-/** The first and the longest pause between two tries, each of which takes some processor time. */
+/** The initial and the maximum backoff between attempts, each of which costs some CPU time. */
 const PAUSE_MS = 50;
 const PAUSE_MS_MAX = 500;
 
-/** @throws StartError, also when the directory stays locked */
+/** @throws StartError, including when the directory stays locked */
 export async function startOnceFree(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
   const deadlineMs = performance.now() + LOCKED_MS_MAX;
   for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {

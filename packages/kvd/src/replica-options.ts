@@ -1,4 +1,6 @@
-/** Makes the options of the replica from those of kvd, most of which it takes as they are, and from its data directory. */
+/**
+ * Builds the replica's options from kvd's options, most of which pass through unchanged, and from the data directory.
+ */
 import { randomBytes } from 'node:crypto';
 import type { ReplicaOptions } from '@kvd/replica';
 import { WitnessState } from '@kvd/store';

@@ -1,10 +1,10 @@
 /**
- * Gives the replica a tick every tickMs. While the replica is quiet, two ticks come together, half as often,
- * because every wake-up of an idle process costs processor time.
+ * Ticks the replica every tickMs. While the replica is idle, ticks are delivered in pairs at half the rate, because
+ * every wakeup of an idle process costs CPU time.
  */
 import type { ReplicaApi } from '@kvd/replica';
 
-/** Is called at every firing with the time that was meant to pass since the last one. */
+/** Called each time the timer fires, with the scheduled interval since the previous time. */
 interface TickMeter {
   look(dueMs: number): void;
 }
@@ -31,10 +31,10 @@ export class Ticker {
   start(): void {
     const isQuiet = this.#replica.isQuiet;
     const dueMs = (isQuiet ? 2 : 1) * this.#tickMs;
-    // Ticks that were missed while the process stalled are not made up for.
+    // Ticks missed while the process was stalled are not made up.
     this.#timer = setTimeout(() => {
       for (const meter of this.#meters) meter.look(dueMs);
-      // A request may have come since the last tick. It must not see two at once.
+      // A request may have arrived since the last tick, and must not see two ticks at once.
       const ticks = isQuiet && this.#replica.isQuiet ? 2 : 1;
       this.start();
       for (let i = 0; i < ticks; i += 1) this.#replica.tick(Date.now(), this.#agreedMs());

@@ -1,8 +1,8 @@
 /** Keys and values as bytes, and in the forms that abstract-level uses ('utf8', 'buffer', 'view'). */
 
 /**
- * The types of keys and values that abstract-level passes to the private methods of a database. They must
- * return what it asked for.
+ * The types of keys and values that abstract-level passes to the private methods of a database. Those methods must
+ * return the format that it requested.
  */
 export type Stored = string | Buffer | Uint8Array;
 

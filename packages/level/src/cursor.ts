@@ -1,7 +1,6 @@
 /**
- * A position in a range at one revision, from which entries are taken. All iterators are built on it. Pages
- * grow as it goes on: an iterator that is dropped after one entry costs little, and a long one needs few
- * round trips.
+ * A cursor over a range at one revision, on which all iterators are built. The page size grows as it advances: an
+ * iterator that is dropped after one entry costs little, and a long one needs few round trips.
  */
 import type { Entry } from '@kvd/client';
 import { beyond, fromBound, isEmpty, isIn, type Range } from './keyspace.js';
@@ -14,7 +13,7 @@ export interface CursorOptions {
   readonly range: Range;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
-  /** Highest number of entries, counted over all seeks. */
+  /** The maximum number of entries, counted across all seeks. */
   readonly limit: number;
   readonly signal: AbortSignal | undefined;
 }
@@ -34,7 +33,7 @@ export class Cursor {
     this.#options = options;
     this.#rest = options.range;
     this.#left = options.limit;
-    // take() throws the error. Without a call of it the error would be unhandled.
+    // take() throws the error. If it is never called, the rejection would be unhandled.
     revision.catch(() => undefined);
   }
 
@@ -62,7 +61,7 @@ export class Cursor {
     return entries;
   }
 
-  /** Goes on at `target`. If it is outside of the range, the cursor is at its end. */
+  /** Continues at `target`. If that is outside the range, the cursor is exhausted. */
   seek(target: Uint8Array): void {
     const { range, reverse } = this.#options;
     this.#walk = null;

@@ -35,7 +35,7 @@ export interface KvdLevelOptions<K = string, V = string>
   readonly prefix?: string | Uint8Array;
 }
 
-/** Reads that a getMany() has under way at once. */
+/** The maximum number of concurrent reads in one getMany(). */
 const READ_AT_ONCE = 1_024;
 
 interface ReadOptions {
@@ -182,8 +182,8 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
   }
 
   /**
-   * The revision of the snapshot, or else the current one, which does not include later writes of this
-   * database.
+   * Returns the snapshot's revision, or else the current revision, which does not include writes that this database
+   * starts later.
    */
   async #revision(snapshot: unknown, signal?: AbortSignal): Promise<number> {
     if (isGiven(snapshot)) return KvdSnapshot.revisionOf(snapshot, this);
@@ -252,12 +252,12 @@ function toLimit(limit: number): number {
  * one.
  */
 
-/** The most bytes of keys in a transaction. The rest of its room is for everything else. */
+/** The maximum number of key bytes in one transaction. The rest of its size limit is left for everything else. */
 const KEY_BYTES_IN_ONE = 1024 * 1024;
 
 /**
- * Deletes the entries' keys in transactions that are as large as possible. Each transaction is atomic, the
- * whole is not.
+ * Deletes the entries' keys in transactions that are as large as possible. Each transaction is atomic, but the deletion
+ * as a whole is not.
  */
 async function clearOneByOne(
   entries: AsyncIterable<Entry>,

@@ -13,9 +13,12 @@ export type LevelErrorCode =
   | 'LEVEL_BATCH_TOO_LARGE'
   /** The history of the requested revision is no longer kept. */
   | 'LEVEL_SNAPSHOT_COMPACTED'
-  /** No quorum was reached in time, or too many requests are under way. Nothing was done. */
+  /** No quorum was reached in time, or too many requests are in flight. Nothing was done. */
   | 'LEVEL_UNAVAILABLE'
-  /** A write was sent and not answered in time. It was done once, was not done, or may yet be done once. */
+  /**
+   * A write was sent and no response arrived in time. It was applied once, was not applied, or may still be applied
+   * once.
+   */
   | 'LEVEL_OUTCOME_UNKNOWN'
   | 'LEVEL_ABORTED'
   | 'LEVEL_DATABASE_NOT_OPEN'
@@ -34,10 +37,7 @@ export class LevelError extends Error {
   }
 }
 
-/**
- * The error to throw for one that the client threw. Anything but a KvdError is a bug and is returned as it
- * is.
- */
+/** Converts an error thrown by the client. Anything other than a KvdError indicates a bug and is returned unchanged. */
 export function toLevelError(error: unknown, signal?: AbortSignal): unknown {
   if (!(error instanceof KvdError)) return error;
   if (signal?.aborted === true) return new LevelError('LEVEL_ABORTED', 'Operation has been aborted', error);

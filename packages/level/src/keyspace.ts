@@ -49,12 +49,12 @@ export class Keyspace {
     return key;
   }
 
-  /** Where `stored` is in the cluster's order, even if it is not a possible key. */
+  /** The position of `stored` in the cluster's key order, even if it is not a valid key. */
   locate(stored: Stored): Uint8Array {
     return concat(this.#prefix, toBytes(stored));
   }
 
-  /** The database's name for a key of the cluster. */
+  /** Strips the database's prefix from a cluster key. */
   strip(key: Uint8Array): Uint8Array {
     return key.subarray(this.#prefix.length);
   }
@@ -103,7 +103,7 @@ function firstFrom(bound: Uint8Array): Uint8Array | null {
 
 /** The first possible key above `bound`. Null when there is none. */
 function firstAfter(bound: Uint8Array): Uint8Array | null {
-  // No key is longer than this one, so none begins with it.
+  // No key is longer than this one, so no other key has it as a prefix.
   if (bound.length >= KEY_BYTES_MAX) return firstBeyond(bound.subarray(0, KEY_BYTES_MAX));
   return concat(bound, Uint8Array.of(0));
 }

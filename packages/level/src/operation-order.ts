@@ -1,19 +1,19 @@
 /**
- * Orders the operations of one database. Level promises that a read does not see writes that were begun after
- * it. This includes iterators and snapshots, which are begun without waiting. On the way to a cluster a later
- * write may overtake an earlier read. So a write waits here until every earlier read has its answer, or knows
- * the revision at which it will read. Reads wait for nothing, so there is no deadlock.
+ * Orders the operations of one database. Level guarantees that a read does not see writes started after it. This
+ * includes iterators and snapshots, which are created synchronously. On the way to the cluster, a later write may
+ * overtake an earlier read. A write therefore waits here until every earlier read has its response, or has determined
+ * the revision at which it will read. Reads never wait, so there is no deadlock.
  */
 export class OperationOrder {
   #lastRead = 0;
-  /** Reads that have neither a revision nor an answer yet, in the order in which they were begun. */
+  /** Reads that have neither a revision nor a response yet, in start order. */
   readonly #unsettled = new Set<number>();
-  /** Writes that wait for all reads up to a number, in the order in which they were begun. */
+  /** Writes that wait for all reads up to a number, in start order. */
   #waiting: { readonly read: number; readonly go: () => void }[] = [];
   #underWay = 0;
   #onIdle: (() => void)[] = [];
 
-  /** Runs a read of the current state. It counts as begun with this call. */
+  /** Runs a read of the current state. It is ordered as of this call. */
   async read<T>(run: () => Promise<T>): Promise<T> {
     const number = ++this.#lastRead;
     this.#unsettled.add(number);
@@ -44,7 +44,7 @@ export class OperationOrder {
     }
   }
 
-  /** Resolves when no operation is under way. */
+  /** Resolves when no operation is in flight. */
   async idle(): Promise<void> {
     if (this.#underWay > 0) await new Promise<void>((idle) => this.#onIdle.push(idle));
   }

@@ -65,7 +65,7 @@ export class Remote {
     }
   }
 
-  /** Makes all changes or none. Each key may occur once. */
+  /** Applies all changes atomically. Each key may occur only once. */
   async write(writes: readonly Write[]): Promise<void> {
     const [only] = writes;
     if (writes.length === 1 && only !== undefined) return this.#writeOne(only);
@@ -102,7 +102,7 @@ export class Remote {
   }
 }
 
-/** Revision of a cluster that was never written to. The client would take 0 for "the current state". */
+/** The revision of a cluster that was never written to. The client would interpret 0 as "the current state". */
 const NOTHING_YET = 0;
 
 function revisionOf(at: At): { revision?: number } {

@@ -1,8 +1,8 @@
 /**
- * The acceptor: the memory of the cluster. It owns the promised ballot, and the entries accepted above what
- * is known to be chosen.
+ * The acceptor: the durable memory of the cluster. It owns the promised ballot, and the entries accepted above the
+ * slots that are known to be chosen.
  *
- * It never answers before what it says is on disk, never takes a promise back, and never forgets an entry
+ * It never responds before the state that it reports is on disk, never retracts a promise, and never forgets an entry
  * that may have been chosen. (Paxos Made Simple, 2.2 and 2.3)
  */
 import { compareBallots } from './ballot.js';
@@ -13,7 +13,7 @@ import type { Outbox } from './outbox.js';
 import { RULES, type Rules } from './rules.js';
 import type { Ballot, LogEntry, RecoveredLog, ReplicaId, Slot, Value } from './types.js';
 
-/** About the size of a promise's page. One entry always fits. */
+/** The approximate size limit of one page of a promise. A single entry always fits. */
 const PROMISE_PAGE_BYTES = 1024 * 1024;
 const PROMISE_PAGE_ENTRIES = 1024;
 
@@ -36,14 +36,13 @@ export class Acceptor {
   }
 
   /**
-   * Phase 1b. A proposer asks whether it may propose with `prepare.ballot` in every slot from
-   * `prepare.fromSlot` on.
+   * Phase 1b. A proposer asks whether it may propose with `prepare.ballot` in every slot from `prepare.fromSlot` on.
    *
-   * Rule: promise a ballot above the promised one; answer the promised one again in the same way; refuse a
-   *   lower one. (S2)
-   * Why safe: after the promise, nothing is accepted at a lower ballot. So whatever a lower ballot can still
-   *   get chosen without us is among the entries that we report now. (Paxos Made Simple, 2.2, P1a and P2c)
-   * Persists: the promised ballot, before the promise leaves. (S1)
+   * Rule: promise a ballot above the promised one; respond to the promised one again in the same way; reject a lower
+   *   one. (S2)
+   * Why safe: after the promise, nothing is accepted at a lower ballot. So whatever a lower ballot can still get chosen
+   *   without us is among the entries that we report now. (Paxos Made Simple, 2.2, P1a and P2c)
+   * Persists: the promised ballot, before the promise is sent. (S1)
    */
   onPrepare(from: ReplicaId, prepare: Prepare): void {
     if (compareBallots(prepare.ballot, this.promised) < 0) {
@@ -57,12 +56,12 @@ export class Acceptor {
   /**
    * Phase 2b.
    *
-   * Rule: accept a ballot at or above the promised one, which becomes the promised one (S2). In a slot that
-   *   is known to be chosen, store nothing and answer with the chosen value (S3). In a slot more than alpha
-   *   ahead of what is known to be chosen, do nothing: who votes there is not known here (S11).
-   * Why safe: no promise is broken. The entry is written together with our chosenThrough, which proves that
-   *   we knew the slot's configuration when we accepted.
-   * Persists: promise and entry, before the accepted leaves. (S1)
+   * Rule: accept a ballot at or above the promised one, which becomes the promised one (S2). In a slot that is known to
+   *   be chosen, store nothing and respond with the chosen value (S3). In a slot more than alpha ahead of what is known
+   *   to be chosen, do nothing: this replica does not know that slot's voters yet (S11).
+   * Why safe: no promise is broken. The entry is written together with our chosenThrough, which proves that we knew the
+   *   slot's configuration when we accepted.
+   * Persists: the promise and the entry, before the `accepted` message is sent. (S1)
    */
   onAccept(from: ReplicaId, accept: Accept, votes: boolean): void {
     if (!this.mayAccept(accept.ballot)) {
@@ -80,7 +79,7 @@ export class Acceptor {
   }
 
   /**
-   * The acceptor's part of a read round: did it promise nothing above `heartbeat.ballot`? (S7)
+   * The acceptor's part of a read round: true if it has promised no ballot above `heartbeat.ballot`. (S7)
    *
    * Why safe without a write: a promise that is not on disk was never given.
    */
@@ -100,7 +99,7 @@ export class Acceptor {
     return this.accepted.get(slot);
   }
 
-  /** Forgets the entries of chosen slots. The log keeps them, and nobody votes on them any more. */
+  /** Drops the entries of chosen slots from memory. The log keeps them, and they are no longer voted on. */
   onChosenThrough(slot: Slot): void {
     for (let s = this.chosenThrough + 1; s <= slot && this.accepted.size > 0; s++) this.accepted.delete(s);
     this.chosenThrough = Math.max(this.chosenThrough, slot);
@@ -111,7 +110,7 @@ export class Acceptor {
     return this.history.founded && slot <= this.chosenThrough + this.history.alpha;
   }
 
-  /** A promise never goes back. (S2) */
+  /** The promised ballot never decreases. (S2) */
   private raisePromise(ballot: Ballot): void {
     if (compareBallots(ballot, this.promised) <= 0) return;
     this.promised = ballot;
@@ -120,7 +119,7 @@ export class Acceptor {
 
   private store(slot: Slot, ballot: Ballot, value: Value): void {
     const held = this.accepted.get(slot);
-    // The accept was sent again. The entry is on disk or about to be, and the answer waits for that write.
+    // A retransmitted accept. The entry is on disk or about to be, and the response waits for that write.
     if (held && compareBallots(held.ballot, ballot) === 0) return;
     invariant(
       !held || compareBallots(held.ballot, ballot) < 0,
@@ -132,9 +131,7 @@ export class Acceptor {
     this.out.persistEntry(entry);
   }
 
-  /**
-   * The page starts at the slot that was asked for, so that pages of different answers can be joined by slot.
-   */
+  /** The page starts at the requested slot, so that pages of different responses can be joined by slot. */
   private promisePage(prepare: Prepare): PromiseMessage {
     const first = Math.max(prepare.fromSlot, this.chosenThrough + 1);
     const slots = [...this.accepted.keys()].filter((slot) => slot >= first).sort((a, b) => a - b);

@@ -31,7 +31,7 @@ export function ballotOwner(ballot: Ballot): Identity {
   return { replicaId: ballot.replicaId, incarnation: ballot.incarnation };
 }
 
-/** For people: counter and replica, as `3.1`. */
+/** Formats a ballot for display: counter and replica, as in `3.1`. */
 export function formatBallot(ballot: Pick<Ballot, 'counter' | 'replicaId'>): string {
   return `${ballot.counter}.${ballot.replicaId}`;
 }

@@ -1,8 +1,8 @@
 /**
- * Who votes on a slot, and how many votes are enough. Votes are counted here and nowhere else. They have to
- * come from different members of the slot's configuration, told apart by replica *and* incarnation (S5). A
- * replica that lost its disk, and its promises with it, does not count until a configuration names its new
- * incarnation.
+ * Configurations and quorums: which members vote on a slot, and how many votes are enough. Votes are counted here and
+ * nowhere else. They must come from distinct members of the slot's configuration, identified by replica *and*
+ * incarnation (S5). A replica that lost its disk, and its promises with it, does not count until a configuration lists
+ * its new incarnation.
  */
 import { invariant } from './invariant.js';
 import type {
@@ -15,7 +15,7 @@ import type {
   Slot,
 } from './types.js';
 
-/** The replicas that voted, each with the incarnation that did. */
+/** The replicas that voted, each with the incarnation that cast the vote. */
 export type Votes = ReadonlyMap<ReplicaId, Incarnation>;
 
 export function votersOf(configuration: Configuration): Member[] {
@@ -26,7 +26,7 @@ export function levelOf(configuration: Configuration | null | undefined): number
   return configuration?.level ?? 0;
 }
 
-/** The member with this replica number and incarnation, if the configuration names it. */
+/** The member with this replica id and incarnation, if the configuration lists it. */
 export function memberOf(configuration: Configuration, identity: Identity): Member | undefined {
   return configuration.members.find(
     (member) => member.replicaId === identity.replicaId && member.incarnation === identity.incarnation,
@@ -48,7 +48,7 @@ export function phase2Size(configuration: Configuration): number {
 }
 
 /**
- * Every phase-1 quorum shares a member with every phase-2 quorum: together they are larger than all voters.
+ * Every phase-1 quorum intersects every phase-2 quorum, because their sizes add up to more than the number of voters.
  */
 export function phase1Size(configuration: Configuration): number {
   const voters = votersOf(configuration).length;
@@ -99,7 +99,7 @@ export class ConfigurationHistory {
     return this.list;
   }
 
-  /** False before the founding configuration is known. */
+  /** False until the founding configuration is known. */
   get founded(): boolean {
     return this.list.length > 0;
   }
@@ -112,7 +112,7 @@ export class ConfigurationHistory {
     return this.list.at(-1);
   }
 
-  /** Null before the founding. */
+  /** The configuration that governs `slot`, or null before the cluster is founded. */
   at(slot: Slot): Configuration | null {
     if (this.list.length === 0) return null;
     const decidedBy = Math.max(1, slot - this.alpha);
@@ -120,13 +120,13 @@ export class ConfigurationHistory {
       const entry = this.list[i] as ConfigurationAt;
       if (entry.slot <= decidedBy) return entry.configuration;
     }
-    // A snapshot brings only the configurations that are still needed. The oldest of them governs here.
+    // A snapshot contains only the configurations that are still needed. The oldest of them governs here.
     return (this.list[0] as ConfigurationAt).configuration;
   }
 
   /**
-   * Takes the configuration chosen in `slot`; slots must ascend. Returns whether it counts. It does not if
-   * another configuration was chosen after the one that it replaces. (S11)
+   * Adds the configuration chosen in `slot`; slots must ascend. Returns whether it takes effect. It does not if another
+   * configuration was chosen after the one that it replaces. (S11)
    */
   add(slot: Slot, configuration: Configuration): boolean {
     const latest = this.latest;
@@ -145,9 +145,8 @@ export class ConfigurationHistory {
   }
 
   /**
-   * Takes back configurations that were dropped for a cut that never reached the disk. The slots that are
-   * still in the log need them (S9). They are taken only if none is missing between them and the oldest known
-   * one.
+   * Restores configurations that were dropped for a log truncation that never reached the disk. The slots that are
+   * still in the log need them (S9). They are restored only if none is missing between them and the oldest known one.
    */
   takeBack(onDisk: readonly ConfigurationAt[]): void {
     const [oldest] = this.list;
@@ -155,7 +154,7 @@ export class ConfigurationHistory {
     if (older.at(-1)?.slot === oldest?.configuration.replaces) this.list.unshift(...older);
   }
 
-  /** Takes the list of an installed snapshot. Later configurations stay. */
+  /** Adopts the configurations of an installed snapshot. Later configurations are kept. */
   replace(list: readonly ConfigurationAt[], through: Slot): void {
     this.list = [...list, ...this.list.filter((entry) => entry.slot > through)];
   }
@@ -168,7 +167,8 @@ export class ConfigurationHistory {
   }
 
   /**
-   * All replicas that a configuration names which governs `slot` or later ones, ascending, learners included.
+   * The ids of all members, including learners, of the configurations that govern `slot` or later slots, in ascending
+   * order.
    */
   replicasFrom(slot: Slot): ReplicaId[] {
     const ids = new Set<ReplicaId>();
@@ -181,7 +181,7 @@ export class ConfigurationHistory {
     return this.from(slot).some((configuration) => isVoterOf(configuration, identity));
   }
 
-  /** Does any known configuration name this incarnation? */
+  /** True if any known configuration lists this incarnation. */
   names(identity: Identity): boolean {
     return this.list.some(({ configuration }) => memberOf(configuration, identity) !== undefined);
   }

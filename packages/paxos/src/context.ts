@@ -1,5 +1,6 @@
 /**
- * What the roles of one node share. Nothing is decided here. Each field is owned by the role named beside it.
+ * The options of a Paxos node, and the state that its roles share. Nothing is decided here. Each field is owned by the
+ * role named beside it.
  */
 import type { Acceptor } from './acceptor.js';
 import type { ConfigurationHistory } from './configuration.js';
@@ -13,7 +14,7 @@ import type { ClusterId, Identity, ReplicaId, Slot } from './types.js';
 export interface FoundingMember {
   readonly id: ReplicaId;
   readonly address: string;
-  /** Absent: a voter. */
+  /** Defaults to 'voter'. */
   readonly role?: 'voter' | 'witness';
 }
 
@@ -23,43 +24,43 @@ export interface NodeOptions {
   readonly founding: readonly FoundingMember[];
   /** The cluster's id if this replica founds it. */
   readonly newClusterId: ClusterId;
-  /** False after a data directory was set aside. Such a replica takes no part in a founding. */
+  /** False after a data directory was quarantined. Such a replica does not take part in founding a cluster. */
   readonly mayFound: boolean;
-  /** Used at the founding only, as is acceptQuorum. */
+  /** Used only when the cluster is founded, as is acceptQuorum. */
   readonly alpha: number;
   readonly acceptQuorum?: number;
-  /**
-   * The level of the log that all founding members understand; 0 while one of them is not connected. Absent:
-   * 0.
-   */
+  /** The cluster version that all founding members support; 0 while one of them is not connected. Defaults to 0. */
   readonly foundingLevel?: () => number;
   /**
-   * Replicas that may know the members although no configuration names them. They are asked while there is no
-   * leader, and when a peer has cut what is needed.
+   * Replicas that may know the membership although no configuration lists them. They are queried while there is no
+   * leader, and when a peer has truncated slots that this replica needs.
    */
   readonly contacts?: () => readonly ReplicaId[];
   /**
-   * The state has applied a batch of this ballot counter, and none of a higher one. A new ballot has to be above
-   * it, or its batches would do nothing. Phase 1 ensures that while members stay, but not after all of them were
+   * The highest ballot counter of any batch that the state machine has applied. A new ballot must be above it, or its
+   * batches would have no effect. Phase 1 ensures that as long as members remain, but not after all of them were
    * replaced.
    */
   readonly appliedCounter?: () => number;
-  /** False while the state can only come from a peer. Such a replica must not lead. */
+  /** False while the state can only be obtained from a peer. Such a replica must not lead. */
   readonly mayServe?: () => boolean;
-  /** Does somebody wait here for what is chosen next, and would the leader understand an eager answer? */
+  /**
+   * True if something on this replica is waiting for the next chosen slot, and the leader supports the `eager-answer`
+   * message.
+   */
   readonly isAwaited?: () => boolean;
-  /** Is so much data on its way to this peer that an accept may take long to arrive? */
+  /** True if so much data is in flight to this peer that an accept may take a long time to arrive. */
   readonly isLate?: (peer: ReplicaId) => boolean;
   readonly timing: Timing;
-  /** Entries in one page of a promise; absent: 1,024. */
+  /** The maximum number of entries in one page of a promise. Defaults to 1,024. */
   readonly promiseEntries?: number;
-  /** How many slots new values may be in flight in at once; never more than alpha. */
+  /** The pipelining limit: the number of slots in which new values may be in flight at once. Never more than alpha. */
   readonly inFlightSlots: number;
   /** Returns numbers from 0 (inclusive) to 1. */
   readonly random: () => number;
   /**
-   * Replaces some of the rules that safety rests on. Only a simulator does that, to check that a broken rule
-   * is noticed.
+   * Overrides some of the rules that safety depends on. Only a simulator does this, to check that a broken rule is
+   * detected.
    */
   readonly rules?: Partial<Rules>;
 }
@@ -76,13 +77,13 @@ export interface Context {
   /** Sent with heartbeats. (S12) */
   digest: Digest;
   /**
-   * A peer knows a cluster. A replica that knows none yet waits to learn of that one, and does not found
-   * another.
+   * True if a peer already knows a cluster. A replica that knows none yet then waits to learn that one instead of
+   * founding another.
    */
   foundedElsewhere: boolean;
 }
 
-/** How far slots are known to be chosen. */
+/** The slot through which all slots are known to be chosen. */
 export function chosenThroughOf({ acceptor, learner }: Context): Slot {
   return learner?.chosenThrough ?? acceptor?.chosenThrough ?? 0;
 }

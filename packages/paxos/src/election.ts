@@ -1,22 +1,23 @@
 /**
- * When a replica tries to lead. This is liveness only: no decision made here can make two values chosen, only
- * none. Time-outs are random and grow after failures, and a replica stays with a leader that it hears.
+ * The election timer: decides when a replica campaigns for leadership. This affects liveness only: a decision made here
+ * can prevent a value from being chosen, but can never cause two to be chosen. Timeouts are randomized and back off
+ * after failures, and a replica stays with a leader that it is hearing from.
  */
 import { compareBallots } from './ballot.js';
 import type { Ballot, Identity, ReplicaId } from './types.js';
 
 export interface Timing {
-  /** Ticks for which an acceptor believes in a leader after it last heard from it. */
+  /** The election timeout: the ticks for which an acceptor considers a leader alive after its last message. */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
 }
 
 const BACKOFF_MAX = 4;
-/** A message that takes longer than this many election time-outs is too long for its line. */
+/** A message that takes longer than this many election timeouts to arrive is too large for its network link. */
 export const HOLD_OFF_TIMEOUTS = 25;
 
 export class Election {
-  /** The ballot of the leader heard last; null: no live leader is known. */
+  /** The ballot of the leader last heard from; null if no live leader is known. */
   leaderBallot: Ballot | null = null;
   /** The ballot of the candidate that was promised last. */
   private candidateBallot: Ballot | null = null;
@@ -38,20 +39,19 @@ export class Election {
     return this.leaderBallot ? this.leaderBallot.replicaId : 0;
   }
 
-  /** A message of a leader arrived, at or above the ballot that we promised. Only such a leader is alive. */
+  /** Records a message from a leader at or above the ballot that we promised. Only such a leader counts as alive. */
   heardLeader(ballot: Ballot): void {
     this.progress();
     this.failures = 0;
     if (this.leaderBallot && compareBallots(ballot, this.leaderBallot) === 0) return;
     this.leaderBallot = ballot;
-    // After an attempt of our own, the wait may still be the short one. Then we would campaign against this
-    // leader.
+    // After our own campaign, the timeout may still be the short backoff, and we would campaign against this leader.
     this.waitTicks = this.drawTimeout();
   }
 
   /**
-   * Our acceptor promised a candidate, or sends it more pages. The candidate gets as much time as a leader
-   * would. Otherwise replicas with long promises would depose each other, and none would lead.
+   * Called when our acceptor has promised a candidate, or sends it more pages. The candidate gets as much time as a
+   * leader would. Otherwise replicas with large promises would depose each other, and none would lead.
    */
   heardCandidate(ballot: Ballot): void {
     // A leader also sends prepares, to members that have not promised yet.
@@ -70,10 +70,10 @@ export class Election {
   }
 
   /**
-   * A long message is coming in. News of a leader or a promise may wait behind it, so silence does not count.
-   * This is bounded, because the message may also be about something else.
+   * Postpones the election timeout while a large message is being received. A leader's message or a promise may be
+   * queued behind it, so the silence does not count. The delay is bounded, because the message may also be unrelated.
    *
-   * @param ticks how many ticks count as held off; absent: all since the last sign of life
+   * @param ticks the number of ticks to count toward that bound; defaults to all since the last sign of life
    */
   holdOff(ticks = this.silentTicks): void {
     if (this.heldOffTicks >= this.timing.electionTicks * HOLD_OFF_TIMEOUTS) return;
@@ -81,7 +81,7 @@ export class Election {
     this.silentTicks = 0;
   }
 
-  /** Our own attempt makes progress: the next one is not due yet. */
+  /** Restarts the timer because our own campaign is making progress, so the next one is not due yet. */
   progress(): void {
     this.silentTicks = 0;
     this.heldOffTicks = 0;
@@ -99,28 +99,30 @@ export class Election {
     return true;
   }
 
-  /** This replica begins to lead, so it does not campaign. */
+  /** Records that this replica leads, so that it does not campaign. */
   lead(ballot: Ballot): void {
     this.leaderBallot = ballot;
     this.silentTicks = 0;
     this.failures = 0;
   }
 
-  /** The leadership or an attempt is lost. Tries again soon, after a random time. */
+  /** Called when leadership or a campaign is lost. Retries soon, after a random backoff. */
   retreat(): void {
     this.leaderBallot = null;
     this.silentTicks = 0;
     this.waitTicks = this.drawBackoff();
   }
 
-  /** Leadership was handed over. Leaves the new leader time to take over. */
+  /** Called after a leadership transfer. Gives the new leader time to take over. */
   yieldTo(): void {
     this.leaderBallot = null;
     this.silentTicks = 0;
     this.waitTicks = this.drawTimeout();
   }
 
-  /** The connection from a peer ended. If it was the leader, its time-out is cut short. */
+  /**
+   * Called when the connection from a peer has closed. If the peer was the leader, the election timeout is shortened.
+   */
   disconnected(peer: ReplicaId): void {
     if (this.leader !== peer || peer === this.self.replicaId) return;
     this.leaderBallot = null;

@@ -1,4 +1,4 @@
-/** What a node can be told: messages, ticks, completions, hints and orders of its owner. */
+/** The inputs of a Paxos node: messages, ticks, I/O completions, hints, and commands from its owner. */
 import type { Message } from './messages.js';
 import type { ConfigurationAt, Identity, MarkerNumber, ReplicaId, Slot } from './types.js';
 
@@ -13,32 +13,32 @@ export type Input =
       readonly marker: MarkerNumber;
       readonly message: Message;
     }
-  /** A peer sent something that is not for the core, together with its marker. */
+  /** A peer sent a message that is not for the core, together with its marker. */
   | { readonly type: 'marker-heard'; readonly from: Identity; readonly marker: MarkerNumber }
   /** The write of the last Ready is on disk. */
   | { readonly type: 'persisted'; readonly marker: MarkerNumber }
-  /** A linearizable read waits under this token, which comes back confirmed or refused. */
+  /** Starts a linearizable read under this token, which is later returned as confirmed or refused. */
   | { readonly type: 'read'; readonly token: number }
-  /** No proposal will soon tell the followers what was chosen last, so those that wait for it are told now. */
+  /** No upcoming proposal will carry the latest chosen slot to the followers, so notify the waiting ones now. */
   | { readonly type: 'tell-chosen' }
-  /** Asks for a write of chosenThrough, even if nothing else needs a write. */
+  /** Requests a write of chosenThrough, even if nothing else needs to be written. */
   | { readonly type: 'persist-chosen-through' }
-  /** Writes to the log even if there is nothing to write, to see whether it takes writes. */
+  /** Writes to the log even if there is nothing to write, to test whether it accepts writes. */
   | { readonly type: 'try-log' }
-  /** Slots through this one are in a durable state, and may be cut from the log. */
+  /** The slots through this one are covered by durable state, and may be truncated from the log. */
   | { readonly type: 'cut'; readonly through: Slot }
   | {
       readonly type: 'snapshot-installed';
       readonly slot: Slot;
       readonly configurations: readonly ConfigurationAt[];
     }
-  /** A hint: a long message is coming in from a peer, and what we wait for may be behind it. */
+  /** A hint: a large message is being received from a peer, and an expected message may be queued behind it. */
   | { readonly type: 'arriving'; readonly peer: ReplicaId }
-  /** A hint, for speed: a fetch could not be sent, because there is no connection to the peer. */
+  /** A performance hint: a fetch could not be sent, because there is no connection to the peer. */
   | { readonly type: 'unsent'; readonly peer: ReplicaId }
-  /** A hint, for speed: the connection from a peer ended. */
+  /** A performance hint: the connection from a peer has closed. */
   | { readonly type: 'disconnected'; readonly peer: ReplicaId }
-  /** Hands leadership to `to`; null: to the voter that knows most. */
+  /** Transfers leadership to `to`, or to the most up-to-date voter if it is null. */
   | { readonly type: 'transfer'; readonly to: ReplicaId | null }
   /** Campaigns at once, without a probe (drills). */
   | { readonly type: 'campaign' };

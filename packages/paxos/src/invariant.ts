@@ -1,5 +1,6 @@
 /**
- * Assertions that find bugs of our own. A broken safety rule throws with its number, and stops the replica.
+ * Assertions that detect kvd's own bugs. A violated safety rule throws an error with the rule's number, which stops the
+ * replica.
  */
 
 export class InvariantError extends Error {

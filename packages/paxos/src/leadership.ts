@@ -1,7 +1,7 @@
 /**
- * A leader at work: phase 2 for many slots at once, no-ops for gaps, heartbeats, read rounds. It exists only
- * while it holds the promises of a phase-1 quorum, and proposes in a slot only what those promises allow.
- * (Paxos Made Simple, 3)
+ * The active leader: pipelined phase 2, no-ops for gaps, heartbeats, and read rounds (Raft: ReadIndex). It exists only
+ * while it holds the promises of a phase-1 quorum, and proposes in a slot only what those promises allow. (Paxos Made
+ * Simple, 3)
  */
 import { compareBallots } from './ballot.js';
 import { isPhase2Quorum } from './configuration.js';
@@ -19,19 +19,22 @@ interface InFlight {
   readonly value: Value;
   readonly votes: Map<ReplicaId, Incarnation>;
   waitedTicks: number;
-  /** The last round that had begun when it was sent. */
+  /** The last round that had begun when the accept was sent. */
   sentInRound: number;
 }
 
 const NOOP: Value = { type: 'noop' };
-/** Election time-outs after which a leader stops if nobody can tell it a value that is known to be chosen. */
+/**
+ * The number of election timeouts after which a leader steps down if no peer can supply a value that is known to be
+ * chosen.
+ */
 const UNLEARNED_TIMEOUTS = 3;
 /**
- * A leader stops after this many election time-outs if no quorum answers. The others wait for one to two before they
- * elect another one. To stop before them would turn a short stall into an election.
+ * A leader steps down after this many election timeouts without a response from a quorum. The others wait one to two
+ * timeouts before they elect a new leader. Stepping down earlier would turn a short stall into an election.
  */
 const UNHEARD_TIMEOUTS = 2;
-/** At most this many of the oldest slots are sent again at once. */
+/** At most this many slots are retransmitted at once, oldest first. */
 const RESEND_SLOTS = 32;
 
 export class Leadership {
@@ -39,27 +42,25 @@ export class Leadership {
   private nextSlot: Slot;
   private readonly inFlight = new Map<Slot, InFlight>();
   /**
-   * Reads wait until this slot is chosen: the last one that the promises left to propose in, or a no-op after
-   * it. (S7)
+   * The read barrier. Reads wait until this slot is chosen: the last one that the promises left to propose in, or a
+   * no-op after it. (S7)
    */
   private barrier: Slot = 0;
-  /** The members at which somebody waits to hear of the next chosen slot. */
+  /** The members on which something is waiting for the next chosen slot. */
   private readonly awaiting = new Set<ReplicaId>();
-  /** The last slot that all members have been told is chosen. */
+  /** The last slot that was announced to all members as chosen. */
   private toldThrough: Slot = 0;
   private ticksSinceHeartbeat = 0;
   private ticksSinceQuorum = 0;
-  /** The members that answered at this ballot since a quorum last did. */
+  /** The members that have responded at this ballot since a quorum last did. */
   private readonly heard = new Map<ReplicaId, Incarnation>();
-  /** For how many ticks a long message has been coming in from a member that answered nothing meanwhile. */
+  /** For each member, the ticks for which a large message has been arriving from it without any response in between. */
   private readonly arriving = new Map<ReplicaId, number>();
-  /**
-   * The slot from which each member was last asked for a promise, and the last round that had begun then.
-   */
+  /** For each member, the first slot of the last prepare sent to it, and the last round that had begun then. */
   private readonly asked = new Map<ReplicaId, { readonly fromSlot: Slot; readonly round: number }>();
-  /** The last round that had begun when something long was on its way to or from a member. */
+  /** For each member, the last round that had begun while a large message was in flight to or from it. */
   private readonly lateIn = new Map<ReplicaId, number>();
-  /** Ticks since a promise told of chosen slots that could not be learned yet. */
+  /** Ticks since a promise reported chosen slots that could not be learned yet. */
   private ticksUnlearned = 0;
 
   constructor(
@@ -91,9 +92,9 @@ export class Leadership {
   }
 
   /**
-   * Does the leader know everything that may have been chosen before its ballot? The barrier is chosen,
-   * nothing that was reported is left to propose, and a quorum of those who vote on the next slot has
-   * promised. Without the last, that slot may have been chosen by members that nobody has asked yet. (S7)
+   * True if the leader knows everything that may have been chosen before its ballot: the barrier is chosen, no reported
+   * value is left to propose, and a quorum of the next slot's voters has promised. Without the last condition, that
+   * slot may have been chosen by members that have not been asked yet. (S7)
    */
   get established(): boolean {
     const { chosenThrough, promises } = this;
@@ -126,10 +127,10 @@ export class Leadership {
   }
 
   /**
-   * Phase 2b arrives.
+   * Handles a phase 2b message.
    *
-   * Rule: a value is chosen in a slot when a phase-2 quorum of that slot's configuration accepted it at one
-   *   ballot. Votes are told apart by replica and incarnation. (S5)
+   * Rule: a value is chosen in a slot when a phase-2 quorum of that slot's configuration accepted it at one ballot.
+   *   Votes are distinguished by replica and incarnation. (S5)
    */
   onAccepted(from: Identity, ballot: Ballot, slots: readonly Slot[]): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
@@ -146,7 +147,7 @@ export class Leadership {
     }
   }
 
-  /** A member promised no higher ballot. The answer also shows that it hears the leader. */
+  /** A member has promised no higher ballot. The response also shows that it receives the leader's messages. */
   onHeartbeatAnswer(from: Identity, ballot: Ballot, round: number, isAwaited = false): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
     this.hear(from);
@@ -156,7 +157,8 @@ export class Leadership {
   }
 
   /**
-   * A long message is coming in from a member. Its answers wait behind that message, so it counts as heard.
+   * A large message is being received from a member. Its responses are queued behind that message, so it counts as
+   * responsive.
    */
   onArriving(peer: ReplicaId): void {
     this.lateIn.set(peer, this.reads.round);
@@ -168,7 +170,7 @@ export class Leadership {
     this.heard.set(peer, incarnation);
   }
 
-  /** The member may come back with an older release, which does not understand notices. */
+  /** The member may reconnect with an older release, which does not support notices. */
   onDisconnected(peer: ReplicaId): void {
     this.awaiting.delete(peer);
   }
@@ -178,11 +180,11 @@ export class Leadership {
   }
 
   /**
-   * Forgets the slots that are chosen. False: one of them was chosen with another value than ours, so at a
-   * higher ballot. Then this leader must say nothing more.
+   * Removes chosen slots from the in-flight set. Returns false if one of them was chosen with a value other than ours,
+   * and therefore at a higher ballot. This leader must then send nothing more.
    *
-   * Why it matters: a follower that accepted our value at our ballot takes our "chosen through" to mean that
-   *   value. (S4)
+   * Why it matters: a follower that accepted our value at our ballot takes our chosenThrough to refer to that value.
+   *   (S4)
    */
   settle(): boolean {
     for (const [slot, flight] of this.inFlight) {
@@ -194,10 +196,10 @@ export class Leadership {
     return true;
   }
 
-  /** Proposes what phase 1 left over, and moves the reads on. Called after every input. */
+  /** Proposes what phase 1 left over, and advances pending reads. Called after every input. */
   pump(): ConfirmedRead[] {
     this.recover();
-    // The voters of the next configuration must promise and answer, too. Nothing is confirmed without them.
+    // The voters of the next configuration must also promise and respond. No read is confirmed without them.
     const configuration = this.context.history.at(this.chosenThrough + 1);
     if (!configuration) return [];
     this.reads.governedBy(configuration);
@@ -207,15 +209,15 @@ export class Leadership {
     return confirmed;
   }
 
-  /** Returns false if no phase-2 quorum has answered for long. The leader then has to stop. */
+  /** Returns false if no phase-2 quorum has responded for a long time. The leader must then step down. */
   tick(): boolean {
     const { isLate, timing } = this.context.options;
     for (const id of this.peers()) if (isLate?.(id)) this.lateIn.set(id, this.reads.round);
     this.ticksSinceQuorum = this.isHeard() ? 0 : this.ticksSinceQuorum + 1;
     this.ticksSinceHeartbeat += 1;
     if (this.ticksSinceQuorum > timing.electionTicks * UNHEARD_TIMEOUTS) return false;
-    // The member that told of these slots may be gone, and the values with it. Only the promises of a new
-    // ballot can tell.
+    // The member that reported these slots may be gone, and the values with it. Only the promises for a new ballot can
+    // settle that.
     this.ticksUnlearned = this.promises.chosenThrough > this.chosenThrough ? this.ticksUnlearned + 1 : 0;
     if (this.ticksUnlearned > timing.electionTicks * UNLEARNED_TIMEOUTS) return false;
     this.context.election.lead(this.ballot);
@@ -232,7 +234,7 @@ export class Leadership {
     this.arriving.delete(replicaId);
   }
 
-  /** Did a phase-2 quorum answer since it last did? */
+  /** True if a phase-2 quorum has responded since the last time one did. */
   private isHeard(): boolean {
     const configuration = this.context.history.at(this.chosenThrough + 1);
     if (!configuration || !isPhase2Quorum(configuration, this.heard)) return false;
@@ -241,15 +243,15 @@ export class Leadership {
   }
 
   /**
-   * Proposes what phase 1 found, slot by slot, and a no-op in every gap. If it found nothing, one no-op
-   * follows, so that a slot of our own ballot is on its way (S3, S7). No-ops also fill the slots up to where
-   * the latest configuration takes over (S11).
+   * Proposes what phase 1 found, slot by slot, and a no-op in every gap. If it found nothing, one no-op is proposed, so
+   * that a slot of our own ballot is in flight (S3, S7). No-ops also fill the slots up to the one where the latest
+   * configuration takes effect (S11).
    */
   private recover(): void {
     for (;;) {
       this.nextSlot = Math.max(this.nextSlot, this.chosenThrough + 1);
       const slot = this.nextSlot;
-      // A late promise tells of more slots that are chosen. They are learned, not proposed in.
+      // A late promise reported more chosen slots. They must be learned, not proposed in.
       if (slot <= this.promises.chosenThrough) return;
       const last = Math.max(this.promises.lastReported, this.takeOverSlot - 1);
       if (slot > last && this.barrier > 0) return;
@@ -277,7 +279,7 @@ export class Leadership {
     return slot > 1 && this.mayProposeIn(slot);
   }
 
-  /** The first slot that the latest configuration governs; 0 for the founding one. */
+  /** The first slot that the latest configuration governs; 0 if that is the founding configuration. */
   private get takeOverSlot(): Slot {
     const { latest, alpha } = this.context.history;
     return latest && latest.configuration.replaces > 0 ? latest.slot + alpha : 0;
@@ -306,7 +308,7 @@ export class Leadership {
     this.context.out.sendNow(to, this.acceptOf(slot, value));
   }
 
-  /** Our own vote counts as any other does: when it comes back, after the write. (S1) */
+  /** Our own vote counts like any other: when its response arrives, after the write. (S1) */
   private acceptMyself(slot: Slot, value: Value): void {
     this.context.acceptor?.onAccept(this.self.replicaId, this.acceptOf(slot, value), true);
   }
@@ -315,7 +317,7 @@ export class Leadership {
     return this.awaiting.size > 0 && this.toldThrough < this.chosenThrough;
   }
 
-  /** Tells the members that wait how far the slots are chosen. The others hear it with the next message. */
+  /** Sends chosenThrough to the waiting members. The others learn it from the next message. */
   tellAwaiting(): void {
     if (!this.owesNotice) return;
     const { ballot, chosenThrough } = this;
@@ -345,9 +347,9 @@ export class Leadership {
   }
 
   /**
-   * Asks for promises from members that have given none: they were away, or belong to a later configuration
-   * (S11). The question is repeated as an accept is (resend), because a promise may be long. After a page that
-   * came, the proposer asks for the next one at once.
+   * Requests promises from members that have given none, because they were unreachable or belong to a later
+   * configuration (S11). The prepare is retransmitted under the same conditions as an accept (see `resend()`), because
+   * a promise may be large. When a page arrives, the proposer requests the next one immediately.
    */
   private prepareOthers(): void {
     const { round } = this.reads;
@@ -362,7 +364,7 @@ export class Leadership {
     }
   }
 
-  /** Has the incarnation promised that the latest configuration names? */
+  /** True if the incarnation listed in the latest configuration has promised. */
   private hasPromised(id: ReplicaId): boolean {
     const incarnation = this.promises.votes().get(id);
     if (incarnation === undefined) return false;
@@ -372,17 +374,17 @@ export class Leadership {
   }
 
   /**
-   * Has the member received everything that was sent to it up to `round`? Yes, if it answered a later
-   * heartbeat and no long message was on its way since, because heartbeats overtake long messages.
+   * True if the member has received everything that was sent to it up to `round`: it responded to a later heartbeat,
+   * and no large message has been in flight since (heartbeats overtake large messages).
    */
   private hasReceived(id: ReplicaId, round: number): boolean {
     return this.reads.answeredBy(id) > Math.max(round, this.lateIn.get(id) ?? 0);
   }
 
   /**
-   * Sends accepts again that were lost: the member has received everything else, and had time for a write. To
-   * any other member the accept is still on its way; sent again, it would only delay what follows, until a
-   * slow line carries nothing else.
+   * Retransmits accepts that were lost: the member has received everything else, and has had time for a write. For any
+   * other member the accept is still in flight. Retransmitting it would only delay later messages, until a slow network
+   * link carries nothing else.
    */
   private resend(): void {
     const patience = this.context.options.timing.heartbeatTicks * 2;

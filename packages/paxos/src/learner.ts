@@ -1,9 +1,9 @@
 /**
- * The learner: knows which values are chosen. It owns chosenThrough and moves it forward: by what the leader
- * says about a ballot that we accepted, by a quorum that our own proposer counted, by values fetched from a
+ * The learner: tracks which values are chosen. It owns chosenThrough and advances it in four ways: by the leader's
+ * chosenThrough for a ballot that we accepted, by a quorum that our own proposer counted, by values fetched from a
  * peer, or by a snapshot.
  *
- * It never takes a value for chosen because of its slot number alone. (Paxos Made Simple, 2.3; S4)
+ * It never treats a value as chosen because of its slot number alone. (Paxos Made Simple, 2.3; S4)
  */
 import type { Acceptor } from './acceptor.js';
 import { sameBallot, ZERO_BALLOT as ZERO } from './ballot.js';
@@ -28,7 +28,7 @@ interface KnownValue {
   readonly ballot: Ballot | null;
 }
 
-/** Ticks after which an unanswered fetch goes to another peer. Where answers take longer, it waits longer. */
+/** Ticks after which an unanswered fetch is retried with another peer. The timeout grows if responses take longer. */
 const FETCH_PATIENCE_TICKS = 10;
 const FETCH_SLOTS = 512;
 
@@ -36,12 +36,12 @@ export class Learner {
   chosenThrough: Slot;
   /** Values that are chosen while a slot below them is still missing. At most alpha ahead. */
   private readonly known = new Map<Slot, KnownValue>();
-  /** How far each peer says that it knows the chosen slots. */
+  /** The chosenThrough that each peer has reported. */
   private readonly peers = new Map<ReplicaId, Slot>();
   private fetching: { readonly from: ReplicaId; readonly patience: Patience; unsent: boolean } | null = null;
-  /** The patience with each peer. A peer that is gone does not make us wait longer for the others. */
+  /** One retransmit timer per peer, so that a dead peer does not lengthen the timeout for the others. */
   private readonly patience = new Map<ReplicaId, Patience>();
-  /** Our chosenThrough when a peer said that it has cut the slots after it. */
+  /** Our chosenThrough at the time a peer reported that it had truncated the slots after it. */
   private cutOffAt: Slot | null = null;
 
   constructor(
@@ -50,7 +50,7 @@ export class Learner {
     private readonly acceptor: () => Acceptor | null,
     private readonly out: Outbox,
     private readonly random: () => number,
-    /** Replicas that can be asked, whether or not they are known to be ahead. */
+    /** Replicas that can be queried, whether or not they are known to be ahead. */
     private readonly others: () => readonly ReplicaId[],
     private readonly rules: Rules = RULES,
   ) {
@@ -62,12 +62,11 @@ export class Learner {
   }
 
   /**
-   * A leader says how far the slots are chosen.
+   * Handles the chosenThrough reported by a leader.
    *
    * Rule: our accepted entry is the chosen value only if its ballot is the leader's. (S4)
-   * Why safe: a ballot has one value for each slot. So the value that we accepted at the leader's ballot is
-   *   the one that the leader knows to be chosen. An entry of another ballot may have lost; those slots are
-   *   fetched.
+   * Why safe: a ballot has one value for each slot. So the value that we accepted at the leader's ballot is the one
+   *   that the leader knows to be chosen. An entry of another ballot may have lost; those slots are fetched.
    */
   onLeaderSays(leader: ReplicaId, ballot: Ballot, chosenThrough: Slot): void {
     this.heard(leader, chosenThrough);
@@ -82,7 +81,7 @@ export class Learner {
   }
 
   /**
-   * The value is chosen: our proposer counted a quorum that accepted it at `ballot`, or a peer says so
+   * Records a chosen value: our proposer counted a quorum that accepted it at `ballot`, or a peer reported it as chosen
    * (`ballot` is null).
    */
   learn(slot: Slot, value: Value, ballot: Ballot | null): void {
@@ -100,11 +99,11 @@ export class Learner {
       this.fetching.patience.answered();
       this.fetching = null;
     }
-    // After a page that brought nothing, the next question waits for a tick.
+    // After a page that made no progress, the next fetch waits for a tick.
     if (this.chosenThrough > before) this.fetchMore();
   }
 
-  /** Notes how far a peer knows. Nothing is taken for chosen because of it. */
+  /** Records a peer's chosenThrough. No value is treated as chosen because of it. */
   heard(from: ReplicaId, chosenThrough: Slot): void {
     if (chosenThrough > (this.peers.get(from) ?? 0)) this.peers.set(from, chosenThrough);
   }
@@ -128,12 +127,12 @@ export class Learner {
     if (this.fetching?.from === peer) this.fetching.patience.holdOff();
   }
 
-  /** The question never left. The next one still waits for a tick, since it may not leave either. */
+  /** The fetch was never sent. The next one still waits for a tick, since it may fail in the same way. */
   onUnsent(peer: ReplicaId): void {
     if (this.fetching?.from === peer) this.fetching.unsent = true;
   }
 
-  /** The peer may be gone for good, so nobody waits for its answers. */
+  /** The peer may be gone permanently, so stop waiting for its responses. */
   onDisconnected(peer: ReplicaId): void {
     this.peers.delete(peer);
     this.patience.delete(peer);
@@ -141,16 +140,16 @@ export class Learner {
   }
 
   /**
-   * A peer has cut what we need next. Any other peer may still have it, even a removed member that still
-   * runs.
+   * A peer has truncated the slots that we need next. Any other peer may still have them, even a removed member that is
+   * still running.
    */
   onCut(from: ReplicaId): void {
     this.cutOffAt = this.chosenThrough;
-    // The peer has answered, but the next question waits for a tick.
+    // The peer has responded, but the next fetch waits for a tick.
     if (this.fetching?.from === from) this.fetching.patience.answered();
   }
 
-  /** Asks one of the peers that know more for the next page. */
+  /** Requests the next page from one of the peers that are ahead. */
   fetchMore(): void {
     if (this.fetching) return;
     const ahead = [...this.peers].filter(([, slot]) => slot > this.chosenThrough).map(([id]) => id);
@@ -160,8 +159,8 @@ export class Learner {
   }
 
   fetchFrom(from: ReplicaId): void {
-    // Waits until enough of what was fetched before is written, so that memory stays bounded when the disk is
-    // slow.
+    // Backpressure: wait until enough of the entries fetched earlier are written, so that memory stays bounded when the
+    // disk is slow.
     if (this.fetching || this.out.waitingEntries > FETCH_SLOTS) return;
     const patience = this.patience.get(from) ?? new Patience(FETCH_PATIENCE_TICKS);
     this.patience.set(from, patience);
@@ -200,9 +199,9 @@ export class Learner {
   }
 
   /**
-   * Takes the value of the next slot. The log must hold the value before chosenThrough covers the slot. It
-   * does if we accepted the value at the ballot at which it was chosen; otherwise the value is written now,
-   * no later than chosenThrough.
+   * Marks the next slot as chosen with this value. The log must hold the value before chosenThrough covers the slot. It
+   * does if we accepted the value at the ballot at which it was chosen; otherwise the value is written now, no later
+   * than chosenThrough.
    */
   private choose(slot: Slot, value: Value, ballot: Ballot | null): void {
     const held = this.acceptor()?.acceptedAt(slot);
@@ -220,8 +219,8 @@ export class Learner {
   }
 
   /**
-   * A learner that was rebuilt from disk may see a configuration again that the history has. It is written
-   * again, because after a failure of the log the first write may have been dropped.
+   * A learner that was rebuilt from disk may see a configuration that is already in the history. It is written again,
+   * because the first write may have been dropped after a log failure.
    */
   private takeConfiguration(slot: Slot, configuration: Configuration): void {
     const isKnown = slot <= (this.history.latest?.slot ?? 0);

@@ -1,15 +1,16 @@
 /**
- * Which configuration may follow which, and what a configuration survives. Pure functions; who is reachable
- * or has caught up is known to the leader (packages/replica/src/membership).
+ * Rules for membership changes: which configuration may follow which, and how many failures a configuration tolerates.
+ * These are pure functions; the leader tracks which members are reachable or have caught up
+ * (packages/replica/src/membership).
  *
- * Safety does not rest on this file. Any configuration that passes `whyImpossible` may follow any other,
- * because S11 says which one governs a slot. This file ensures that a quorum is left, and tells how many
- * disks may be lost.
+ * Safety does not depend on this file. Any configuration that passes `whyImpossible` may follow any other, because S11
+ * determines which one governs a slot. This file ensures that a quorum remains, and computes how many disks may be
+ * lost.
  */
 import { levelOf, phase1Size, phase2Size, votersOf } from './configuration.js';
 import type { Configuration, ConfigurationAt, Member, ReplicaId } from './types.js';
 
-/** What a configuration survives, whichever members fail. */
+/** The failures that a configuration tolerates, no matter which members fail. */
 export interface Survives {
   readonly voters: number;
   readonly acceptQuorum: number;
@@ -35,10 +36,10 @@ export function following(
 }
 
 /**
- * Why no cluster may have this configuration; empty: it may.
+ * Returns the reason why this configuration is invalid for any cluster, or '' if it is valid.
  *
- * Witnesses alone must not be a quorum of either phase. Then every value was accepted by a data voter, and
- * every phase-1 quorum has a data voter, which durably holds what a witness may have cut. (W1)
+ * Witnesses alone must not be a quorum of either phase. Then every value was accepted by a data voter, and every
+ * phase-1 quorum includes a data voter, which durably holds what a witness may have truncated. (W1)
  */
 export function whyImpossible(configuration: Configuration): string {
   const { members, acceptQuorum } = configuration;
@@ -55,9 +56,9 @@ export function whyImpossible(configuration: Configuration): string {
 }
 
 /**
- * `voters - prepareQuorum` members may be away: the others are a phase-1 quorum, and a phase-2 quorum if that
- * is no larger. As many disks may be lost: a value is on the disks of a phase-2 quorum, and the voters that
- * are left are a phase-1 quorum, which shares a member with it.
+ * `voters - prepareQuorum` members may be down: the others are a phase-1 quorum, and also a phase-2 quorum if that is
+ * no larger. The same number of disks may be lost: a value is on the disks of a phase-2 quorum, and the remaining
+ * voters are a phase-1 quorum, which intersects it.
  */
 export function survives(configuration: Configuration): Survives {
   const voters = votersOf(configuration).length;
@@ -78,8 +79,8 @@ export function without(members: readonly Member[], ...ids: readonly ReplicaId[]
 }
 
 /**
- * The members without this one. A learner that was to replace it replaces nobody now: a later member with
- * that number is another one.
+ * The members without this one. A learner that was to replace it no longer replaces any member, because a later member
+ * with the same id would be a different one.
  */
 export function withoutLeaver(members: readonly Member[], id: ReplicaId): Member[] {
   return without(members, id).map((member) => {
@@ -94,12 +95,12 @@ export function hasWitness({ members }: Configuration): boolean {
   return members.some(({ role, promoteTo }) => role === 'witness' || promoteTo === 'witness');
 }
 
-/** The members with this one, in the place of a member with the same id. */
+/** The members with this one added, replacing any member with the same id. */
 export function withMember(members: readonly Member[], member: Member): Member[] {
   return [...without(members, member.replicaId), member];
 }
 
-/** The learner becomes what it was to become, and the member that it replaces leaves. */
+/** The members after promoting the learner to its target role and removing the member that it replaces. */
 export function promoted(members: readonly Member[], learner: Member): Member[] {
   const { replicaId, incarnation, address, promoteTo: role = 'voter', replaces = 0 } = learner;
   return withMember(withoutLeaver(members, replaces), { replicaId, incarnation, address, role });

@@ -1,7 +1,7 @@
 /**
- * What each message of another replica does. A message goes to the roles that it concerns, and only if its
- * sender's directory was not rolled back and, for votes, only if sender and receiver vote on the slots to
- * come. (S5)
+ * Dispatches messages from other replicas to the roles that they concern. A message is delivered only if its sender's
+ * data directory was not rolled back and, for votes, only if both sender and receiver are voters for the upcoming
+ * slots. (S5)
  */
 import { compareBallots } from './ballot.js';
 import { chosenThroughOf, type Context } from './context.js';
@@ -12,17 +12,17 @@ import type { Ballot, Identity, MarkerNumber, ReplicaId, Slot } from './types.js
 
 export class MessageHandler {
   /**
-   * A peer has heard a higher marker from us than we have, so our directory was rolled back. From then on the
-   * node says nothing. (S5)
+   * True if a peer has seen a higher marker from us than we now have, so our data directory was rolled back. From then
+   * on the node sends nothing. (S5)
    */
   rolledBack = false;
-  /** A peer that has cut what we asked for. */
+  /** A peer that has truncated the slots that we requested. */
   snapshotFrom: ReplicaId | null = null;
   private readonly markers = new RollbackDetector();
 
   constructor(
     private readonly context: Context,
-    /** Null while it is killed. */
+    /** Returns null while the proposer is killed. */
     private readonly currentProposer: () => Proposer | null,
   ) {}
 
@@ -80,8 +80,7 @@ export class MessageHandler {
         if (acceptor && compareBallots(message.ballot, acceptor.promised) >= 0) this.proposer?.startPrepare();
         return;
       case 'rolled-back':
-        // While a log that failed is read again, its last write may be on disk and known to others, but not
-        // yet to us.
+        // While a failed log is being reread, its last write may be on disk and known to others, but not yet to us.
         if (acceptor && message.incarnation === this.self.incarnation && message.heard > ownMarker)
           this.rollBack();
         return;
@@ -89,8 +88,8 @@ export class MessageHandler {
   }
 
   /**
-   * Returns false if the marker is lower than one heard before. The message then does not count, and its sender
-   * is told. (S5)
+   * Returns false if the marker is lower than one seen before. The message is then ignored, and its sender is notified.
+   * (S5)
    */
   isCurrent(from: Identity, marker: MarkerNumber, message: Message | null): boolean {
     const heard = this.markers.higherThan(from.incarnation, marker, message);
@@ -124,9 +123,7 @@ export class MessageHandler {
     acceptor?.onAccept(from.replicaId, accept, this.votes());
   }
 
-  /**
-   * A leader is at work, at or above the ballot that we promised. Our own proposer stops what it was doing.
-   */
+  /** A leader is active at or above the ballot that we promised. Our own proposer abandons what it was doing. */
   private followLeader(ballot: Ballot): void {
     this.proposer?.onHigherBallot(ballot);
     if (this.proposer?.state.phase === 'probing') this.proposer.abandon();
@@ -134,8 +131,8 @@ export class MessageHandler {
   }
 
   /**
-   * Over a slow line a long message holds up all others for longer than any time-out. Meanwhile its sender
-   * does not count as silent.
+   * On a slow network link, a large message blocks all others for longer than any timeout. Meanwhile its sender is not
+   * considered silent.
    */
   onArriving(peer: ReplicaId): void {
     const { acceptor, digest, election, learner, out } = this.context;
@@ -145,8 +142,8 @@ export class MessageHandler {
     if (!ballot || ballot.replicaId !== peer) return;
     election.holdOff();
     if (!acceptor || compareBallots(acceptor.promised, ballot) > 0 || !this.votes()) return;
-    // The leader's heartbeats wait behind the message. This answers none of them, but shows the leader that
-    // it is heard.
+    // The leader's heartbeats are queued behind the message. This response acknowledges none of them, but shows the
+    // leader that its data is being received.
     const { chosenThrough } = this;
     out.sendNow([peer], { type: this.answerType, ballot, round: 0, chosenThrough, digest });
   }
@@ -167,11 +164,12 @@ export class MessageHandler {
   }
 
   /**
-   * A leader says between two heartbeats how far the slots are chosen. Ballot 0: the sender leads no more, and what we
-   * accepted says nothing about what it knows.
+   * Handles a leader's chosenThrough, sent between two heartbeats. Ballot 0 means that the sender no longer leads, so
+   * what we accepted implies nothing about the values that it knows.
    *
    * Rule: as for a heartbeat, an entry counts as chosen only if it was accepted at the leader's ballot. (S4)
-   * Why safe after a higher promise, too: the leader of a ballot speaks only while its own values were chosen.
+   * Why safe after a higher promise, too: the leader of a ballot sends messages only as long as its own values were the
+   * chosen ones.
    */
   private onNotice(from: Identity, { ballot, chosenThrough }: Notice): void {
     const { acceptor, learner } = this.context;
@@ -181,9 +179,9 @@ export class MessageHandler {
   }
 
   /**
-   * Answers a prepare or probe if this replica or its sender has no vote in the slots to come: it is a
-   * learner, was removed, or has an incarnation that is not named. Then nothing is promised. The answer tells
-   * how far slots are chosen, so that a sender that is behind learns why.
+   * Rejects a prepare or probe if this replica or the sender has no vote in the upcoming slots: it is a learner, was
+   * removed, or has an incarnation that no configuration lists. Nothing is promised then. The response carries
+   * chosenThrough, so that a sender that is behind learns why.
    */
   private refusesNonVoter(from: Identity): boolean {
     const { chosenThrough } = this;

@@ -1,10 +1,9 @@
 /**
- * The messages between the cores of two replicas. PROTOCOL.md maps them to the phases of the paper,
- * WIRE.md gives their bytes.
+ * The messages between the Paxos cores of two replicas. PROTOCOL.md maps them to the phases of the paper, and WIRE.md
+ * gives their encoding.
  *
- * A **vote** (promise, accepted, probe-answer, heartbeat-answer) counts only from an incarnation that the
- * slot's configuration names (S5). The sender is not part of a message: it is known from the handshake of the
- * connection.
+ * A **vote** (promise, accepted, probe-answer, heartbeat-answer) counts only from an incarnation that the slot's
+ * configuration lists (S5). The sender is not part of a message: it is known from the handshake of the connection.
  *
  *     candidate                acceptors                      leader                   acceptors
  *        | probe ----------------> |                            | accept -----------------> |
@@ -17,17 +16,17 @@
 import type { Ballot, ChosenEntry, Incarnation, LogEntry, Slot, Value } from './types.js';
 
 /**
- * "Would you promise `ballot`?" Asked before a ballot is used, so that a replica that comes back does not
- * depose a leader that works.
+ * "Would you promise `ballot`?" (Raft: pre-vote.) Sent before a ballot is used, so that a rejoining replica does not
+ * depose a working leader.
  */
 export interface Probe {
   readonly type: 'probe';
-  /** Tells apart the answers to different attempts. */
+  /** Distinguishes the responses to different attempts. */
   readonly attempt: number;
   readonly ballot: Ballot;
 }
 
-/** Binds nobody, so nothing is written for it. */
+/** Not binding, so nothing is persisted for it. */
 export interface ProbeAnswer {
   readonly type: 'probe-answer';
   readonly attempt: number;
@@ -36,8 +35,8 @@ export interface ProbeAnswer {
 }
 
 /**
- * Phase 1a, for every slot from `fromSlot` on. Sent again with a higher `fromSlot` to ask for the next page
- * of the answer.
+ * Phase 1a, for every slot from `fromSlot` on. Sent again with a higher `fromSlot` to request the next page of the
+ * response.
  */
 export interface Prepare {
   readonly type: 'prepare';
@@ -66,7 +65,8 @@ export interface Accept {
   readonly slot: Slot;
   readonly value: Value;
   /**
-   * How far the leader knows the slots to be chosen. Followers learn from it without another message. (S4)
+   * The slot through which the leader knows all slots to be chosen. Followers learn from it without an extra message.
+   * (S4)
    */
   readonly chosenThrough: Slot;
 }
@@ -78,7 +78,7 @@ export interface Accepted {
   readonly slots: readonly Slot[];
 }
 
-/** "I promised a higher ballot." The answer to a prepare, accept or heartbeat of the ballot `refused`. */
+/** "I promised a higher ballot." The response to a prepare, accept or heartbeat of the ballot `refused`. */
 export interface Nack {
   readonly type: 'nack';
   readonly refused: Ballot;
@@ -86,8 +86,8 @@ export interface Nack {
 }
 
 /**
- * Tells followers that the leader is alive and how far slots are chosen. It is also a read round: did anybody
- * promise a higher ballot? (S7)
+ * Notifies followers that the leader is alive and how far slots are chosen. It is also a read round (Raft: ReadIndex),
+ * which checks whether any acceptor has promised a higher ballot. (S7)
  */
 export interface Heartbeat {
   readonly type: 'heartbeat';
@@ -110,14 +110,14 @@ export interface HeartbeatAnswer extends RoundAnswer {
 }
 
 /**
- * A RoundAnswer from a replica where somebody waits for what is chosen next. The leader sends it a notice at
- * once.
+ * A heartbeat response from a replica on which something is waiting for the next chosen slot. The leader sends such a
+ * replica a notice immediately.
  */
 export interface EagerAnswer extends RoundAnswer {
   readonly type: 'eager-answer';
 }
 
-/** Tells a follower where somebody waits how far the slots are chosen, if no accept follows that would. (S4) */
+/** Carries chosenThrough to a waiting follower, if no accept follows that would carry it. (S4) */
 export interface Notice {
   readonly type: 'notice';
   readonly ballot: Ballot;
@@ -137,9 +137,7 @@ export interface Fetch {
   readonly throughSlot: Slot;
 }
 
-/**
- * A page of chosen values without gaps, from the slot that was asked for on. Empty if the sender knows none.
- */
+/** A page of consecutive chosen values, starting at the requested slot. Empty if the sender knows none. */
 export interface Chosen {
   readonly type: 'chosen';
   readonly entries: readonly ChosenEntry[];
@@ -147,23 +145,23 @@ export interface Chosen {
   readonly chosenThrough: Slot;
 }
 
-/** "The slots you ask for are cut from my log: take a snapshot." */
+/** "The slots that you requested are truncated from my log: install a snapshot." */
 export interface Cut {
   readonly type: 'cut';
   readonly cutThrough: Slot;
 }
 
-/** The leader hands over. The receiver campaigns without a probe. */
+/** Leadership transfer (Raft: TimeoutNow). The receiver campaigns without a probe. */
 export interface TakeOver {
   readonly type: 'take-over';
   readonly ballot: Ballot;
 }
 
 /**
- * "I heard marker `heard` from `incarnation`, and now a lower one: its directory was rolled back." (S5)
+ * "I saw marker `heard` from `incarnation`, and now a lower one: its data directory was rolled back." (S5)
  *
- * The incarnation is named because the answer to a late message may reach a replica that took its sender's
- * place.
+ * The incarnation is included because the response to a delayed message may reach a replica that has replaced its
+ * sender.
  */
 export interface RolledBack {
   readonly type: 'rolled-back';

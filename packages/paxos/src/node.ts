@@ -1,9 +1,9 @@
 /**
- * One replica's part in Multi-Paxos: inputs go in, effects come out. It connects the roles, and decides in
- * which order things leave (ARCHITECTURE.md, "The core").
+ * The Multi-Paxos core of one replica: it takes inputs and produces effects. It connects the roles, and decides the
+ * order in which effects are released (ARCHITECTURE.md, "The core").
  *
- * It does no I/O and has no clock and no randomness of its own: time is ticks, and random numbers are handed
- * in. One write is under way at a time.
+ * It does no I/O and has no clock or randomness of its own: time advances in ticks, and random numbers are injected. At
+ * most one write is in flight at a time.
  */
 import { Acceptor } from './acceptor.js';
 import { formatBallot, ZERO_BALLOT } from './ballot.js';
@@ -77,7 +77,7 @@ export class PaxosNode {
     this.messages = new MessageHandler(this.context, () => this.proposer);
   }
 
-  /** Our directory turned out to be rolled back to an older copy. The node says nothing any more. (S5) */
+  /** True if our data directory was found to be rolled back to an older copy. The node then sends nothing. (S5) */
   get rolledBack(): boolean {
     return this.messages.rolledBack;
   }
@@ -93,7 +93,7 @@ export class PaxosNode {
   }
 
   /**
-   * Messages to ourselves are inputs like those of others. Our own votes are among them once they are on
+   * Delivers messages addressed to this replica like those from peers. They include our own votes, once those are on
    * disk. (S1)
    */
   private hearOurselves(): void {
@@ -106,8 +106,8 @@ export class PaxosNode {
   }
 
   /**
-   * Proposes a client's value, only while canPropose. Returns the slot. The value can be chosen there and
-   * nowhere else.
+   * Proposes a client's value; allowed only while canPropose is true. Returns the slot. The value can be chosen there
+   * and nowhere else.
    */
   propose(value: Value): Slot {
     invariant(this.proposer !== null && this.canPropose, 'S3', 'proposed without leading');
@@ -117,7 +117,7 @@ export class PaxosNode {
     return slot;
   }
 
-  /** Null when there is nothing to do. */
+  /** Returns the pending effects, or null if there is nothing to do. */
   takeReady(): Ready | null {
     if (!this.hasReady) return null;
     const { out } = this;
@@ -144,7 +144,7 @@ export class PaxosNode {
     return ready;
   }
 
-  /** Would takeReady() have anything? */
+  /** True if takeReady() would return something. */
   get hasReady(): boolean {
     const { out } = this;
     const blocked = this.persisting;
@@ -163,7 +163,7 @@ export class PaxosNode {
     return this.proposer?.leadership?.canPropose ?? false;
   }
 
-  /** Is no write under way? Then a new proposal goes to disk at once. */
+  /** True if no write is in flight, so a new proposal goes to disk immediately. */
   get diskIsIdle(): boolean {
     return !this.persisting;
   }
@@ -172,7 +172,7 @@ export class PaxosNode {
     return this.proposer?.state.phase === 'leading';
   }
 
-  /** The ballot at which this replica leads; null: it does not lead. */
+  /** The ballot at which this replica leads, or null if it does not lead. */
   get leadingBallot(): Ballot | null {
     return this.proposer?.leadership?.ballot ?? null;
   }
@@ -192,20 +192,20 @@ export class PaxosNode {
     return Math.max(this.proposer?.leadership?.proposedThrough ?? 0, this.chosenThrough);
   }
 
-  /** Do followers wait to hear what this leader knows to be chosen? */
+  /** True if followers are waiting to be notified of slots that this leader knows to be chosen. */
   get owesNotice(): boolean {
     return this.proposer?.leadership?.owesNotice ?? false;
   }
 
   /**
-   * Everything that was chosen so far is in a slot up to this one, and so is whatever phase 1 found. A leader proposes
-   * what comes in from now on above it.
+   * Everything that was chosen so far is in a slot up to this one, and so is everything that phase 1 found. A leader
+   * proposes new requests above it.
    */
   get claimedThrough(): Slot {
     return Math.max(this.proposer?.leadership?.claimedThrough ?? 0, this.chosenThrough);
   }
 
-  /** How many rounds a quorum confirmed in this leadership. Cluster time moves with it. */
+  /** The number of rounds that a quorum has confirmed during this leadership. Cluster time advances with it. */
   get confirmedRound(): number {
     return this.proposer?.leadership?.reads.confirmed ?? 0;
   }
@@ -237,20 +237,20 @@ export class PaxosNode {
   }
 
   /**
-   * A peer that knows a cluster is connected. A founder that lost its disk must not found another one beside
-   * it, which it could if it is alone in its founding list or all others are as blank. It still votes if
-   * others found one.
+   * Called when a peer that already knows a cluster connects. A founding member that lost its disk must not found a
+   * second cluster, which it could if it is alone in its founding list or all others are equally blank. It still votes
+   * if others found one.
    */
   heardOfCluster(): void {
     this.context.foundedElsewhere = true;
   }
 
-  /** Has a peer named a cluster that exists? */
+  /** True if a peer has reported an existing cluster. */
   get knowsCluster(): boolean {
     return this.context.foundedElsewhere;
   }
 
-  /** Chaos: drops what the role holds in memory. The role hears nothing until restoreRole. */
+  /** Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole. */
   killRole(role: Role): void {
     if (role === 'acceptor') {
       this.context.acceptor = null;
@@ -260,7 +260,7 @@ export class PaxosNode {
     }
     if (role === 'learner') {
       this.context.learner = null;
-      // Has chosenThrough written, so that the rebuilt learner finds it on disk.
+      // Forces a write of chosenThrough, so that the rebuilt learner finds it on disk.
       this.out.force();
     }
     this.proposer?.retreat();
@@ -268,12 +268,11 @@ export class PaxosNode {
   }
 
   /**
-   * The log failed. All roles are gone, and nothing that waited to be written may ever be written.
+   * Called when the log has failed. All roles are dropped, and no pending write may ever be written.
    *
-   * Rule: until a `persisted` says that the log was recovered, nothing is written, so no role votes. (S1)
-   * Why safe: an acceptor that is restored before is replaced by one that knows what the recovery has read. A
-   * vote
-   *   that was given in between would be forgotten.
+   * Rule: until a `persisted` input reports that the log was recovered, nothing is written, so no role votes. (S1)
+   * Why safe: an acceptor that is restored earlier is replaced by one built from what the recovery has read. A vote
+   *   cast in between would be forgotten.
    */
   poison(): void {
     this.persisting = true;
@@ -289,13 +288,13 @@ export class PaxosNode {
     if (role === 'acceptor') {
       this.history.takeBack(recovered.configurations);
       context.acceptor = this.buildAcceptor(recovered);
-      // chosenThrough may be on its way to the disk although the learner that knew it is gone. Nothing is
-      // accepted below it. (S4)
+      // A write of chosenThrough may still be in flight although the learner that knew it is gone. Nothing is accepted
+      // below it. (S4)
       context.acceptor.onChosenThrough(Math.max(this.chosenThrough, this.out.notedThrough));
     } else if (role === 'learner') {
       context.learner = this.buildLearner(recovered);
-      // The acceptor may know of more chosen slots. Their values are in our own log, and are fetched from
-      // there as from a peer.
+      // The acceptor may know that more slots are chosen. Their values are in our own log, and are fetched from there
+      // as from a peer.
       context.learner.heard(this.self.replicaId, context.acceptor?.chosenThrough ?? 0);
     } else {
       this.proposer = new Proposer(context);
@@ -369,8 +368,8 @@ export class PaxosNode {
   }
 
   /**
-   * Without a leader, nobody tells how far the slots are chosen. This asks a random replica, so that one that
-   * lost its disk learns all the same.
+   * Without a leader, no messages announce which slots are chosen. This polls a random replica, so that a replica that
+   * lost its disk still catches up.
    */
   private pollWhileLonely(): void {
     this.lonelyTicks = this.election.leader === 0 ? this.lonelyTicks + 1 : 0;
@@ -382,16 +381,16 @@ export class PaxosNode {
   }
 
   private onCut(upTo: Slot): void {
-    // The keeper of the state asks again when the acceptor is rebuilt.
+    // The state keeper requests the truncation again when the acceptor is rebuilt.
     if (this.context.acceptor === null) return;
-    // After a crash, a state may be ahead of its log.
+    // After a crash, the state may be ahead of the log.
     const through = Math.min(upTo, this.chosenThrough);
     this.history.trim(through);
     this.out.persistConfigurations(this.history.all);
     this.out.persistCut(through);
   }
 
-  /** The replicas that may know something: the members, or the founding list before members are known. */
+  /** The other replicas that may know chosen values: the members, or the founding list until the members are known. */
   private peers(): ReplicaId[] {
     const ids = this.history.founded
       ? this.history.replicasFrom(this.chosenThrough + 1)

@@ -1,11 +1,11 @@
 /**
- * What the roles want done, gathered until the next Ready: writes, messages that may leave at once, and
- * messages that say something about this replica's disk. Those wait for the write that makes them true. (S1)
+ * The outbox collects the roles' effects until the next Ready: writes, messages that may be sent immediately, and
+ * messages that assert something about this replica's disk. The latter wait for the write that makes them true. (S1)
  *
- * Group commit happens here: while one write is under way, everything that comes in gathers for the next.
+ * Group commit happens here: while one write is in flight, everything that arrives is collected for the next.
  *
- * Messages of a replica to itself never leave the core, for instance its acceptor's votes for its own
- * proposer. takeToSelf() hands them back, and a vote only when the write that makes it true is done.
+ * Messages from a replica to itself, such as its acceptor's votes for its own proposer, never leave the core.
+ * takeToSelf() returns them, and returns a vote only after the write that makes it true has completed.
  */
 import type { Message } from './messages.js';
 import type { ConfirmedRead } from './read-rounds.js';
@@ -17,7 +17,7 @@ export interface Envelope {
   readonly message: Message;
 }
 
-/** A request for chosen values. The owner of the node answers it from the log. */
+/** A request for chosen values. The owner of the node serves it from the log. */
 export interface FetchRequest {
   readonly to: ReplicaId;
   readonly fromSlot: Slot;
@@ -40,17 +40,16 @@ export class Outbox {
   private installedThrough: Slot | null = null;
   private forced = false;
   /**
-   * The highest chosenThrough that was handed out to be written. A learner that is rebuilt from disk may
-   * start below it.
+   * The highest chosenThrough that was submitted for writing. A learner that is rebuilt from disk may start below it.
    */
   notedThrough: Slot = 0;
   private toSelf: Message[] = [];
   /** Own votes whose write has not begun. */
   private ownVotes: Message[] = [];
-  /** Own votes whose write is under way. */
+  /** Own votes whose write is in flight. */
   private ownVotesUnderWay: Message[] = [];
 
-  /** @param self the replica that this outbox belongs to; absent: it says nothing to itself */
+  /** @param self the replica that this outbox belongs to; if omitted, no message is delivered locally */
   constructor(private readonly self: ReplicaId = 0) {}
 
   sendNow(to: readonly ReplicaId[], message: Message): void {
@@ -63,7 +62,7 @@ export class Outbox {
     else this.afterPersist.push({ to, message });
   }
 
-  /** Votes for slots that are synced together leave as one message. */
+  /** Votes for slots that are synced together are sent as one message. */
   acceptedAfterPersist(to: ReplicaId, ballot: Ballot, slot: Slot): void {
     const last = this.afterPersist.at(-1);
     if (
@@ -87,7 +86,7 @@ export class Outbox {
     this.entries.push(entry);
   }
 
-  /** Goes with the next write that is needed for something else; see force(). */
+  /** Piggybacks on the next write that is needed for another reason; see force(). */
   persistChosenThrough(slot: Slot): void {
     if (slot <= this.notedThrough) return;
     this.notedThrough = slot;
@@ -110,12 +109,12 @@ export class Outbox {
     this.persistCut(through);
   }
 
-  /** Makes chosenThrough reason enough for a write. */
+  /** Forces a write if a new chosenThrough is pending. */
   force(): void {
     if (this.chosenThrough !== null) this.forced = true;
   }
 
-  /** Asks for a write even if there is nothing to write. */
+  /** Forces a write even if there is nothing to write. */
   forceEmpty(): void {
     this.forced = true;
   }
@@ -145,18 +144,19 @@ export class Outbox {
     return persist;
   }
 
-  /** The write of the last takePersist() is on disk, and with it what our own votes say. */
+  /** The write of the last takePersist() is on disk, and with it the state that our own votes assert. */
   onPersisted(): void {
     this.toSelf.push(...this.ownVotesUnderWay);
     this.ownVotesUnderWay = [];
   }
 
   /**
-   * The messages to ourselves that may be heard now.
+   * The messages to this replica that may be delivered now.
    *
-   * Rule: an own vote is heard once what it says is on disk, just as other votes are sent. (S1)
-   * Why safe: a vote goes with the write that holds what it says, or waits for the next one. If no write is
-   *   under way and none is needed, everything is on disk already.
+   * Rule: our own vote is delivered only once the state that it asserts is on disk, just as other votes are sent only
+   *   then. (S1)
+   * Why safe: a vote accompanies the write that holds that state, or waits for the next one. If no write is in flight
+   *   and none is needed, everything is on disk already.
    */
   takeToSelf(isDiskIdle: boolean): readonly Message[] {
     if (isDiskIdle && !this.needsWrite) {
@@ -179,8 +179,8 @@ export class Outbox {
   }
 
   /**
-   * The acceptor was killed. What it had not written is gone, as in a crash. Entries through `notedThrough`
-   * stay: the chosenThrough that is to be written says that the log holds them.
+   * Called when the acceptor is killed. Its unwritten state is lost, as in a crash. Entries through `notedThrough` are
+   * kept, because the pending chosenThrough asserts that the log holds them.
    */
   dropAcceptor(): void {
     this.promised = null;
@@ -191,7 +191,7 @@ export class Outbox {
     this.dropOwnVotes();
   }
 
-  /** The log failed. Nothing that waits may ever be written, because what it builds on may be missing. */
+  /** Called when the log has failed. No pending write may ever be written, because what it builds on may be missing. */
   dropAll(): void {
     this.clearPersist();
     this.send = [];
@@ -201,7 +201,7 @@ export class Outbox {
     this.dropOwnVotes();
   }
 
-  /** Drops all messages. What waits to be written may still be written. */
+  /** Drops all messages. Pending writes may still be written. */
   silence(): void {
     this.send = [];
     this.afterPersist = [];

@@ -1,12 +1,12 @@
 /**
- * When to repeat a question that was not answered. Over a slow line the answer may only be late, and
- * repeating the question makes it later. So the first wait is twice as long as the last answer took, and each
- * further one is twice as long as the one before. (RFC 6298)
+ * An adaptive retransmit timer with exponential backoff. On a slow network link a response may merely be late, and
+ * retransmitting the request delays it further. So the first timeout is twice the last response time, and each further
+ * timeout is twice the previous one. (RFC 6298)
  */
 const LONGEST = 32;
 /**
- * For how many ticks a message that is still coming in excuses a missing answer. It may be another message,
- * and the answer lost.
+ * The maximum number of ticks for which a partly received message pauses the timer. It may be an unrelated message, and
+ * the response may be lost.
  */
 const HOLD_OFF_TICKS = 200;
 
@@ -21,7 +21,7 @@ export class Patience {
     this.limitTicks = leastTicks;
   }
 
-  /** A new question was asked. */
+  /** Starts the timer for a new request. */
   begin(): void {
     this.waitedTicks = 0;
     this.heldOffTicks = 0;
@@ -29,12 +29,12 @@ export class Patience {
     this.repeated = false;
   }
 
-  /** A long message is coming in from the one that was asked. The next tick does not count. */
+  /** A large message is being received from the peer that the request went to. The next tick does not count. */
   holdOff(): void {
     this.isHeldOff = this.heldOffTicks < HOLD_OFF_TICKS;
   }
 
-  /** Returns true when the question should be repeated. */
+  /** Returns true when the request should be retransmitted. */
   tick(): boolean {
     if (this.isHeldOff) {
       this.isHeldOff = false;
@@ -50,7 +50,7 @@ export class Patience {
   }
 
   /**
-   * If the question was repeated, it is not known which of them was answered. Then the limit stays as it is.
+   * Records a response. After a retransmission it is unknown which copy was answered, so the timeout stays unchanged.
    */
   answered(): void {
     if (!this.repeated) this.limitTicks = Math.max(this.leastTicks, this.waitedTicks * 2);

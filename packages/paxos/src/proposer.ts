@@ -1,8 +1,9 @@
 /**
- * The proposer: from idle through a probe and phase 1 to leading, and back. It owns the ballot in use.
+ * The proposer: a state machine that goes from idle through a probe (Raft: pre-vote) and phase 1 to leading, and back.
+ * It owns the ballot in use.
  *
- * It never uses a ballot twice: its own acceptor promises the ballot, on disk, before a prepare leaves. It
- * never leads without the complete promises of a phase-1 quorum.
+ * It never uses a ballot twice: its own acceptor promises the ballot, on disk, before a prepare is sent. It never leads
+ * without the complete promises of a phase-1 quorum.
  */
 import { compareBallots, ZERO_BALLOT } from './ballot.js';
 import { isPhase1Quorum, isVoterOf } from './configuration.js';
@@ -27,7 +28,7 @@ export type ProposerState =
       readonly ballot: Ballot;
       readonly fromSlot: Slot;
       readonly promises: PromiseSet;
-      /** Our own promise shows that the ballot is on disk. Only then may pages be asked for. */
+      /** Our own promise shows that the ballot is on disk. Only then may pages be requested. */
       onDisk: boolean;
     }
   | { readonly phase: 'leading'; readonly leadership: Leadership };
@@ -36,7 +37,7 @@ export class Proposer {
   state: ProposerState = { phase: 'idle' };
   private highestSeen: Ballot = ZERO_BALLOT;
   private attempts = 0;
-  /** For the promises of this attempt, which may take long to arrive. */
+  /** The retransmit timer for the prepares of this attempt, whose promises may take a long time to arrive. */
   private patience: Patience;
 
   constructor(private readonly context: Context) {
@@ -47,17 +48,15 @@ export class Proposer {
     return this.state.phase === 'leading' ? this.state.leadership : null;
   }
 
-  /**
-   * May this replica campaign? It needs an acceptor, which puts the ballot on disk, and a state to answer from.
-   */
+  /** May this replica campaign? It needs an acceptor to persist the ballot, and a state to serve requests from. */
   get eligible(): boolean {
     const { acceptor, options } = this.context;
     return acceptor !== null && this.mayLead && (options.mayServe?.() ?? true);
   }
 
   /**
-   * May this replica lead in the next slot? A voter may, or a founder before the founding, while its learner is
-   * alive. (S5)
+   * May this replica lead in the next slot? A voter may, and so may a founding member before the cluster is founded, as
+   * long as its learner is alive. (S5)
    */
   get mayLead(): boolean {
     const { learner, history, options, rules } = this.context;
@@ -86,7 +85,8 @@ export class Proposer {
   }
 
   /**
-   * Asks before a ballot is used, so that a replica that was cut off does not depose a leader that works.
+   * Probes (Raft: pre-vote) before a ballot is used, so that a replica that was partitioned does not depose a working
+   * leader.
    */
   startProbe(): void {
     this.attempts += 1;
@@ -105,7 +105,7 @@ export class Proposer {
       this.state.granted.set(from.replicaId, from.incarnation);
       this.finishProbe();
     } else if (compareBallots(answer.promised, this.state.ballot) >= 0) {
-      // Refused only because the ballot is too low. The next one is higher each time, so this ends.
+      // Rejected only because the ballot is too low. Each retry uses a higher one, so this terminates.
       this.startProbe();
     }
   }
@@ -113,8 +113,8 @@ export class Proposer {
   /**
    * Phase 1a, once for all slots from the first one that is not known to be chosen.
    *
-   * Persists: the ballot, as the promise of our own acceptor, before the first prepare leaves. So no ballot
-   *   is used twice.
+   * Persists: the ballot, as the promise of our own acceptor, before the first prepare is sent. So no ballot is used
+   *   twice.
    */
   startPrepare(): void {
     const { acceptor, learner, out } = this.context;
@@ -129,7 +129,7 @@ export class Proposer {
     out.sendAfterPersist(this.peers(), { type: 'prepare', ballot, fromSlot });
   }
 
-  /** Phase 1b arrives. */
+  /** Handles a phase 1b message. */
   onPromise(from: Identity, promise: PromiseMessage): void {
     const state = this.state;
     if (state.phase === 'idle' || state.phase === 'probing') return;
@@ -149,10 +149,7 @@ export class Proposer {
     if (next !== null) this.askPage(from.replicaId, ballot, next);
   }
 
-  /**
-   * A long message is coming in from a peer. It may be the promise, or a message that has to arrive before
-   * it.
-   */
+  /** A large message is being received from a peer. It may be the promise, or a message queued ahead of it. */
   onArriving(peer: ReplicaId): void {
     this.leadership?.onArriving(peer);
     if (this.state.phase !== 'preparing' || this.state.promises.isComplete(peer)) return;
@@ -160,7 +157,7 @@ export class Proposer {
     this.context.election.holdOff();
   }
 
-  /** Goes on to whatever has become possible. Called after every input. */
+  /** Makes whatever progress has become possible. Called after every input. */
   pump(): void {
     if (this.state.phase === 'preparing') this.finishPrepare(this.state);
     const leadership = this.leadership;
@@ -189,8 +186,7 @@ export class Proposer {
   }
 
   /**
-   * Hands leadership over. The target skips the probe, because the others would refuse it while they still
-   * hear us.
+   * Transfers leadership. The target skips the probe, because the others would reject it while they still hear from us.
    */
   transferTo(target: ReplicaId | null): void {
     const leadership = this.leadership;
@@ -201,19 +197,21 @@ export class Proposer {
     this.context.election.yieldTo();
   }
 
-  /** This replica is no voter any more. It hands over, so that nobody has to wait for a time-out. */
+  /**
+   * This replica is no longer a voter. It transfers leadership, so that the others do not have to wait for a timeout.
+   */
   private stepAside(): void {
     if (this.leadership && this.context.learner) this.transferTo(null);
     else this.retreat();
   }
 
-  /** Stops what is under way, and tries again after a random time. */
+  /** Abandons the current campaign or leadership, and retries after a random backoff. */
   retreat(): void {
     this.abandon();
     this.context.election.retreat();
   }
 
-  /** Stops what is under way. */
+  /** Abandons the current campaign or leadership. */
   abandon(): void {
     this.endLeadership();
     this.state = { phase: 'idle' };
@@ -274,7 +272,7 @@ export class Proposer {
   }
 
   /**
-   * Before the founding, every founding member has to answer: the founding configuration names their
+   * Before the cluster is founded, every founding member must respond, because the founding configuration lists their
    * incarnations.
    */
   private isPhase1Quorum(votes: ReadonlyMap<ReplicaId, Incarnation>): boolean {

@@ -1,11 +1,11 @@
 /**
- * Linearizable reads without a write. One round asks the members for all waiting reads: did you promise a
- * ballot above mine? (S7)
+ * Read rounds (Raft: ReadIndex): linearizable reads without a write. On behalf of all waiting reads, one round asks the
+ * members whether they have promised a ballot above the leader's. (S7)
  *
- * Why safe: if a phase-2 quorum says no *after* the read arrived, no higher ballot had a phase-1 quorum when
- *   it arrived. So nothing had been chosen at a higher ballot. Everything chosen before is known to this
- *   leader: it holds the promises of a phase-1 quorum, and first waits until everything reported to it and a
- *   slot of its own ballot are chosen.
+ * Why safe: if a phase-2 quorum responds no *after* the read arrived, no higher ballot had a phase-1 quorum when it
+ *   arrived. So nothing had been chosen at a higher ballot. Everything chosen before is known to this leader: it holds
+ *   the promises of a phase-1 quorum, and first waits until everything reported to it and a slot of its own ballot are
+ *   chosen.
  */
 import type { Configuration } from './types.js';
 import { isPhase2Quorum } from './configuration.js';
@@ -13,19 +13,19 @@ import type { Identity, Incarnation, ReplicaId, Slot } from './types.js';
 
 interface WaitingRead {
   readonly token: number;
-  /** The read is answered by this round or a later one. */
+  /** The read is confirmed by this round or a later one. */
   round: number;
   slot: Slot;
 }
 
 export interface ConfirmedRead {
   readonly token: number;
-  /** The read may be answered once the state has applied the slots through this one. */
+  /** The read may be served once the state machine has applied the slots through this one. */
   readonly slot: Slot;
 }
 
 export class ReadRounds {
-  /** The last round begun. Heartbeats and reads share the count. */
+  /** The last round begun. Heartbeats and reads share this counter. */
   round = 0;
   confirmed = 0;
   private readonly answers = new Map<
@@ -38,8 +38,8 @@ export class ReadRounds {
   private configuration: Configuration | null = null;
 
   /**
-   * A read arrives while everything through `chosenThrough` is known to be chosen. `open`: the leader may
-   * answer reads. True: begin a round now.
+   * Registers a read that arrives while everything through `chosenThrough` is known to be chosen. `open` is true if the
+   * leader may serve reads. Returns true if a round should begin now.
    */
   arrive(token: number, chosenThrough: Slot, open: boolean): boolean {
     if (!open) {
@@ -50,7 +50,9 @@ export class ReadRounds {
     return this.confirmed === this.round;
   }
 
-  /** The leader may answer reads now, so those that were held back arrive. True: begin a round. */
+  /**
+   * Registers the reads that were held back, now that the leader may serve reads. Returns true if a round should begin.
+   */
   release(chosenThrough: Slot): boolean {
     if (this.held.length === 0) return false;
     for (const token of this.held) this.waiting.push({ token, round: this.round + 1, slot: chosenThrough });
@@ -59,8 +61,8 @@ export class ReadRounds {
   }
 
   /**
-   * Sets who votes on the slot after the last one that is known to be chosen. When that changes, every
-   * waiting read starts over, because those who vote on the slot after *its* own have to confirm it.
+   * Sets the configuration of the slot after the last one that is known to be chosen. When it changes, every waiting
+   * read starts over, because a read must be confirmed by the voters of the slot after *its* own.
    */
   governedBy(configuration: Configuration): void {
     if (this.configuration === configuration) return;
@@ -81,7 +83,7 @@ export class ReadRounds {
     this.answered = true;
   }
 
-  /** The last round that the member answered; 0: none. */
+  /** The last round that the member responded to, or 0 if none. */
   answeredBy(id: ReplicaId): number {
     return this.answers.get(id)?.round ?? 0;
   }
@@ -102,12 +104,12 @@ export class ReadRounds {
     return ready;
   }
 
-  /** Do reads wait for a round that has not begun? */
+  /** True if reads are waiting for a round that has not begun. */
   get wantsRound(): boolean {
     return this.waiting.some((read) => read.round > this.round) && this.confirmed === this.round;
   }
 
-  /** The leadership is over. Returns all waiting reads, to be refused. */
+  /** Called when the leadership ends. Returns all waiting reads, to be refused. */
   takeAll(): number[] {
     const tokens = [...this.held, ...this.waiting.map((read) => read.token)];
     this.held = [];

@@ -1,11 +1,11 @@
-/** What a node wants done after its inputs. */
+/** The output of a Paxos node: the effects that its owner must carry out after a series of inputs. */
 import type { Envelope, FetchRequest } from './outbox.js';
 import type { ConfirmedRead } from './read-rounds.js';
 import type { ChosenEntry, Persist, ReplicaId } from './types.js';
 
 /**
- * What the owner has to do. `send` may leave at once. `sendAfterPersist` leaves when `persist` is synced, or
- * at once if that is null.
+ * The work that the owner must do. `send` may be sent immediately. `sendAfterPersist` is sent when `persist` is synced,
+ * or immediately if that is null.
  */
 export interface Ready {
   readonly persist: Persist | null;
@@ -13,11 +13,11 @@ export interface Ready {
   readonly sendAfterPersist: readonly Envelope[];
   /** Newly chosen, in slot order without gaps. */
   readonly chosen: readonly ChosenEntry[];
-  /** Requests of peers for chosen values, to be answered from the log. */
+  /** Requests from peers for chosen values, to be served from the log. */
   readonly fetches: readonly FetchRequest[];
   readonly confirmedReads: readonly ConfirmedRead[];
-  /** Tokens of reads that this replica cannot answer, because it does not lead. */
+  /** Tokens of reads that this replica cannot serve, because it does not lead. */
   readonly refusedReads: readonly number[];
-  /** This peer has cut what we asked for: take a snapshot from it. */
+  /** This peer has truncated the slots that we requested: fetch a snapshot from it. */
   readonly snapshotFrom: ReplicaId | null;
 }

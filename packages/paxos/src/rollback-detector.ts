@@ -1,15 +1,12 @@
 /**
- * Notices a data directory that was rolled back to an older copy (S5). Every message carries the number of
- * its sender's last durable write, its marker. If the marker is lower than one heard before from the same
- * incarnation, the disk has lost promises, or the message is late.
+ * Detects a data directory that was rolled back to an older copy (S5). Every message carries its sender's marker, the
+ * number of its last durable write. If the marker is lower than one seen before from the same incarnation, either the
+ * disk has lost promises or the message was delayed.
  */
 import type { Message } from './messages.js';
 import type { Incarnation, MarkerNumber } from './types.js';
 
-/**
- * Messages that say something about their sender's disk. From a directory that was rolled back they mean
- * nothing.
- */
+/** Messages that assert something about their sender's disk. They are meaningless if its directory was rolled back. */
 const ASSERTIONS: ReadonlySet<Message['type']> = new Set([
   // If its ballot was used before, the prepare would break S2.
   'prepare',
@@ -20,22 +17,21 @@ const ASSERTIONS: ReadonlySet<Message['type']> = new Set([
   'eager-answer',
 ]);
 
-/** The number of incarnations whose markers are remembered, those heard last. */
+/** Markers are remembered for this many incarnations, the most recently seen ones. */
 const INCARNATIONS_MAX = 64;
 
 export class RollbackDetector {
   private readonly heard = new Map<Incarnation, MarkerNumber>();
 
   /**
-   * Notes a marker. If the message does not count, returns the higher marker that was heard before; otherwise
-   * null.
+   * Records a marker. If the message must be ignored, returns the higher marker that was seen before; otherwise null.
    *
-   * The sender has to be told. If its message was only late, its marker is higher by now, and it ignores
-   * that.
+   * The sender must be notified. If its message was only delayed, its marker is higher by now, and it ignores the
+   * notification.
    *
-   * `message` is null for a report. A report is no vote, but some replicas, such as a witness, hear nothing
-   * else from a voter. Soon the others will have brought a rolled-back voter up to date; then its marker is
-   * as high as before, and nobody can tell any more.
+   * `message` is null for a report. A report is not a vote, but some replicas, such as a witness, receive nothing else
+   * from a voter. The others will soon bring a rolled-back voter up to date; then its marker is as high as before, and
+   * the rollback can no longer be detected.
    */
   higherThan(incarnation: Incarnation, marker: MarkerNumber, message: Message | null): MarkerNumber | null {
     const heard = this.heard.get(incarnation) ?? 0;

@@ -1,9 +1,9 @@
 /**
- * The decisions that safety rests on, as functions of plain values. Each role asks for its decision here, at
- * the one place where it acts on it.
+ * The decisions that safety depends on, as functions of plain values. Each role calls its rule at the one place where
+ * it acts on the decision.
  *
- * `RULES` are the right ones, and the only ones that a replica may run with. They can be replaced one by one
- * (`NodeOptions.rules`) so that a simulator can break each of them and check that its judges notice.
+ * `RULES` are the correct rules, and the only ones that a replica may run with. They can be overridden individually
+ * (`NodeOptions.rules`) so that a simulator can break each of them and verify that its invariant checkers detect it.
  */
 import { ballotAbove, compareBallots, sameBallot } from './ballot.js';
 import { type ConfigurationHistory, isPhase1Quorum, memberOf, type Votes } from './configuration.js';
@@ -11,10 +11,10 @@ import type { Ballot, Configuration, Identity, LogEntry, Slot } from './types.js
 
 export interface Rules {
   /**
-   * The ballot of a proposer's next attempt. `highest` is the highest ballot that the proposer knows of, its
-   * own last one and those that its acceptor promised among them.
+   * The ballot of a proposer's next attempt. `highest` is the highest ballot that the proposer has seen, including its
+   * own last one and those that its acceptor promised.
    *
-   * Must hold: it is above `highest`, so no ballot is used twice, also after a crash. (S2)
+   * Must hold: it is above `highest`, so no ballot is used twice, even after a crash. (S2)
    */
   nextBallot(highest: Ballot, self: Identity): Ballot;
 
@@ -33,10 +33,10 @@ export interface Rules {
   outweighs(a: LogEntry, b: LogEntry): boolean;
 
   /**
-   * Have the voters of this configuration told the leader what they accepted? `promises` are the complete ones.
+   * Have the voters of this configuration reported to the leader what they accepted? `promises` are the complete ones.
    *
-   * Must hold: a phase-1 quorum of the configuration promised. Without it, the leader proposes nothing in the
-   *   slots that the configuration governs, and confirms no read. (S3, S11)
+   * Must hold: a phase-1 quorum of the configuration promised. Without it, the leader proposes nothing in the slots
+   * that the configuration governs, and confirms no read. (S3, S11)
    */
   holdsPromises(configuration: Configuration, promises: Votes): boolean;
 
@@ -48,25 +48,25 @@ export interface Rules {
   countedBy(history: ConfigurationHistory, slot: Slot): Configuration | null;
 
   /**
-   * The leader of `ballot` says that a slot is chosen. Is `accepted`, our own entry there, the chosen value?
+   * The leader of `ballot` reports that a slot is chosen. Is `accepted`, our own entry there, the chosen value?
    *
    * Must hold: only if it was accepted at the leader's ballot. An entry of another ballot may have lost. (S4)
    */
   isWhatWasChosen(accepted: LogEntry, ballot: Ballot): boolean;
 
   /**
-   * May a leader that knows the slots through `chosenThrough` answer reads? `barrier` is the last slot that
-   * phase 1 left it to propose in, or a no-op of its own after them; 0 before it proposed anything.
+   * May a leader that knows the slots through `chosenThrough` serve reads? `barrier` is the last slot that phase 1 left
+   * it to propose in, or a no-op of its own after them; 0 before it has proposed anything.
    *
-   * Must hold: only once the barrier is chosen. Before, an older value may have been chosen that the leader
-   *   does not know. (S7)
+   * Must hold: only once the barrier is chosen. Until then, an older value may have been chosen that the leader does
+   * not know. (S7)
    */
   isPastBarrier(chosenThrough: Slot, barrier: Slot): boolean;
 
   /**
    * May this replica try to lead in the slots that the configuration governs?
    *
-   * Must hold: only a voter, named with this incarnation. (S5)
+   * Must hold: only a voter that is listed with this incarnation. (S5)
    */
   mayLead(configuration: Configuration, self: Identity): boolean;
 }

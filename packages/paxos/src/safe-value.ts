@@ -13,10 +13,10 @@ interface PromiseOf {
 }
 
 /**
- * The promises for one ballot, put together from their pages.
+ * The promises for one ballot, assembled from their pages.
  *
- * Rule: a promise counts when its last page is here and none is missing before it. (S3)
- * Why safe: pages of one acceptor at one ballot cannot contradict each other, whenever they were made. The
+ * Rule: a promise counts when its last page has arrived and no earlier page is missing. (S3)
+ * Why safe: pages of one acceptor at one ballot cannot contradict each other, no matter when they were created. The
  *   acceptor accepts nothing more below the ballot, and its chosenThrough covers the entries that it drops.
  */
 export class PromiseSet {
@@ -32,16 +32,15 @@ export class PromiseSet {
   ) {}
 
   /**
-   * Takes a page. Returns the slot from which the acceptor's next page is wanted; null: the promise is
-   * complete.
+   * Adds a page. Returns the first slot of the acceptor's next page, or null if the promise is complete.
    *
-   * `hasPromisesFor` tells whether a phase-1 quorum of the slot's configuration has promised already. Entries that
-   * a late promise reports in such a slot are ignored, unless they are known to be chosen.
+   * `hasPromisesFor` returns whether a phase-1 quorum of the slot's configuration has already promised. Entries that a
+   * late promise reports in such a slot are ignored, unless they are known to be chosen.
    *
-   * Why safe: what that quorum did not report was not chosen below this ballot, and never will be. The slot
-   *   is free. (P2c)
-   * Why it matters: such an entry comes from a leader that was cut off. Proposed now, it would stand later in
-   *   the log than it was meant to, and its time would end leases that the present leader has granted since.
+   * Why safe: what that quorum did not report was not chosen below this ballot, and never will be. The slot is free.
+   *   (P2c)
+   * Why it matters: such an entry comes from a leader that was partitioned. If it were proposed now, it would appear
+   *   later in the log than intended, and its timestamp would expire leases that the current leader has granted since.
    */
   add(
     from: Identity,
@@ -73,13 +72,13 @@ export class PromiseSet {
     return this.complete.has(id);
   }
 
-  /** The slot from which the acceptor has to be asked next. */
+  /** The first slot of the next page to request from the acceptor. */
   wantedFrom(id: ReplicaId): Slot {
     const covered = this.promises.get(id)?.covered ?? this.fromSlot - 1;
     return covered === Number.POSITIVE_INFINITY ? this.fromSlot : covered + 1;
   }
 
-  /** The highest slot in which any promise reports an entry; 0: none does. */
+  /** The highest slot in which any promise reports an entry, or 0 if none does. */
   get lastReported(): Slot {
     let last = 0;
     for (const slot of this.highest.keys()) last = Math.max(last, slot);

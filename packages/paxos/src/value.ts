@@ -1,4 +1,4 @@
-/** Compares values. A proposer has to notice when another ballot won a slot that it proposed in. */
+/** Equality of values. A proposer must detect when another ballot has won a slot that it proposed in. */
 import { levelOf } from './configuration.js';
 import type { Configuration, Value } from './types.js';
 

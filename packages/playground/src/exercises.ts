@@ -1,16 +1,19 @@
-/** The rules that a player can switch off, from easy to hard. Each has the name of a bug that the simulator's own tests plant. */
+/**
+ * The playground's exercises: the Paxos rules that a player can disable, ordered from easy to hard. Each is named after
+ * a planted bug from the simulator's own tests.
+ */
 import { type Parts, PLANTED_BUGS } from '@kvd/sim';
 
 export interface Exercise {
-  /** The rule that is switched off. */
+  /** The rule that is disabled. */
   readonly rule: string;
   /** What the replicas do instead. */
   readonly instead: string;
   readonly hint: string;
-  /** Why the rule prevents it. */
+  /** Why the rule prevents the violation. */
   readonly why: string;
   readonly replicas: number;
-  /** A way to the verdict, from which no move can be left out. */
+  /** A minimal sequence of moves that produces the safety violation: no move can be omitted. */
   readonly moves: string;
 }
 
@@ -103,7 +106,7 @@ export const EXERCISES: Readonly<Record<string, Exercise>> = {
   },
 };
 
-/** @throws Error for a name that is none */
+/** @throws Error if the name is not that of an exercise */
 export function bugOf(name: string): Parts {
   const bug = name === '' ? {} : PLANTED_BUGS.find((each) => each.name === name && name in EXERCISES);
   if (bug === undefined) throw new Error(`there is no rule '${name}' to break`);

@@ -1,13 +1,16 @@
 /**
- * A cluster of the simulator that a player moves. The replicas are the product's. Their messages wait on the way until a
- * move decides about them, and time all but stands still between moves. The same moves give the same run.
+ * A simulated cluster that a player controls move by move. The replicas run the production code. Their messages stay in
+ * flight until a move decides what happens to them, and virtual time barely advances between moves. The same moves
+ * always produce the same run.
  *
- * A move is words with dots between them:
- *   put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   about a replica
- *   stall.1                                             its disk hangs, or goes on
- *   cut.1.2                                             cuts a link, or mends it
- *   pass.accept.1.2 drop.… double.… hold.…              about the oldest such message; a further number skips so many
- *   next wait heartbeats                                the oldest message that is not held; time; show or hide heartbeats
+ * A move is a sequence of words separated by dots:
+ *     put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   act on a replica (stand: campaign)
+ *     stall.1                                             stalls or resumes the replica's disk
+ *     cut.1.2                                             cuts or restores a network link
+ *     pass.accept.1.2 drop.… double.… hold.…              act on the oldest such message; an extra number skips that many
+ *     next                                                delivers the oldest message that is not held
+ *     wait                                                advances time
+ *     heartbeats                                          shows or hides heartbeats
  */
 import type { Moment, Step } from '@kvd/console';
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
@@ -15,11 +18,11 @@ import { decodePeerFrame } from '@kvd/replica';
 import { type Host, lessonPlan, type Parts, ShownDisks, valueText, World, wrap } from '@kvd/sim';
 import { type Letter, sayingOf } from './messages.js';
 
-/** Virtual time after each move. It is enough for the disks, and far too short for a time-out. */
+/** Virtual time that passes after each move: long enough for disk writes, far too short for a timeout. */
 const MOVE_MS = 1;
-/** Time for a process to start and be connected. */
+/** Time allowed for a process to start and connect. */
 const START_MS = 50;
-/** The longest wait. It is enough for an election. */
+/** The maximum duration of a wait, long enough for an election. */
 const WAIT_MS = 1_500;
 const STEPS_MAX = 300;
 const UNSEEN = /heartbeat|answer|report|probe/;
@@ -28,16 +31,16 @@ const KEY = Buffer.from('colour');
 
 /** What is shown after a move. */
 export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
-  /** The move, and what came of it, in words. */
+  /** Sentences that describe the move and its effects. */
   readonly told: readonly string[];
   readonly letters: readonly Letter[];
   readonly clients: readonly string[];
-  /** The replicas whose disks hang. */
+  /** The replicas whose disks are stalled. */
   readonly stalled: readonly number[];
   readonly showsHeartbeats: boolean;
-  /** What must never happen, once it has. */
+  /** Describes the safety violation, once one has occurred. */
   readonly verdict: string | null;
-  /** What the replicas did and sent lately. */
+  /** The replicas' recent actions and messages. */
   readonly steps: readonly Step[];
 }
 
@@ -51,23 +54,23 @@ export class Game {
   /** The view before the first move, and one after each. */
   readonly views: View[] = [];
   readonly #disks: ShownDisks;
-  /** The values that replicas took for chosen, by slot. */
+  /** The values that replicas applied as chosen, by slot. */
   readonly #applied = new Map<number, Set<string>>();
   readonly #cuts = new Set<string>();
   readonly #paused = new Set<number>();
-  /** The writes that wait, for each disk that hangs. */
+  /** The pending writes of each stalled disk. */
   readonly #stalled = new Map<number, (() => void)[]>();
   readonly #clients: string[] = [];
   #letters: Flying[] = [];
   #told: string[] = [];
   #puts = 0;
   #lastId = 0;
-  /** The latest put that its client was told of. */
+  /** The latest put that was acknowledged to its client. */
   #done = { revision: 0, value: '' };
   #verdict: string | null = null;
   #showsHeartbeats = false;
   #isSettling = false;
-  /** The steps since the cluster was founded, and how many of the record were looked at. */
+  /** The steps since the cluster was bootstrapped, and the number of recorded events processed so far. */
   readonly #steps: Step[] = [];
   #stepsSeen = 0;
 
@@ -94,7 +97,7 @@ export class Game {
     wrap(this.world, 'settle', () => () => (this.#isSettling = true));
   }
 
-  /** Opens a cluster that replica 1 leads. */
+  /** Starts a cluster with replica 1 as the leader. */
   static async open(replicas: number, bug: Parts = {}): Promise<Game> {
     const game = new Game(replicas, bug);
     const { hosts, clock, network } = game.world;
@@ -128,7 +131,7 @@ export class Game {
     return this.#look();
   }
 
-  /** Returns what was done; undefined: nothing. */
+  /** Returns a description of what was done, or undefined if the move is not possible. */
   async #act(verb: string, words: readonly string[]): Promise<string | undefined> {
     const host = this.world.hosts[Number(words[0]) - 1];
     if (host !== undefined)
@@ -170,7 +173,7 @@ export class Game {
     const who = `Replica ${host.id}`;
     if (verb === 'kill' || verb === 'wipe') {
       if (verb === 'kill') host.crash();
-      // With an empty disk it joins. Founding anew would be another cluster.
+      // With an empty disk, the replica must join. Bootstrapping again would create a different cluster.
       else host.replaceDisk();
       host.heldDown = 1;
       this.#paused.delete(host.id);
@@ -243,7 +246,7 @@ export class Game {
     return `A client asks ${wish}.`;
   }
 
-  /** Takes a message from the network. Returns false for one that is to pass unseen. */
+  /** Intercepts a message from the network. Returns false if the message should be delivered without being shown. */
   #intercepts({ id: from, identity }: Host, receiver: Host, bytes: Uint8Array): boolean {
     const to = receiver.id;
     let isTaken = this.#cuts.has(linkOf(from, to));
@@ -251,9 +254,9 @@ export class Game {
     decodePeerFrame(bytes, ({ message }) => {
       const says = sayingOf(message, this.#showsHeartbeats);
       const ahead = this.#letters.filter((each) => each.from === from && each.to === to);
-      // What is unseen overtakes nothing that the player sees: it is lost instead.
+      // A hidden message must not overtake one that the player can see, so it is dropped instead.
       isTaken = says !== null || ahead.length > 0;
-      // What is sent again while it is still on its way would only fill the page.
+      // Retransmissions of a message that is still in flight would only clutter the page.
       if (says === null || ahead.some((each) => each.says === says)) return;
       const arrive = (): void => receiver.deliver(() => receiver.onFrame(identity, bytes));
       this.#letters.push({ id: ++this.#lastId, from, to, type: message.type, says, isHeld: false, arrive });
@@ -261,12 +264,12 @@ export class Game {
     return isTaken;
   }
 
-  /** Lets so much virtual time pass, or less if `isOver` says so. */
+  /** Advances virtual time by `ms`, stopping early once `isOver` returns true. */
   async #run(ms: number, isOver = (): boolean => false): Promise<void> {
     const { world } = this;
     const endMs = world.clock.nowMs + ms;
     for (let more = true; more && !isOver(); ) {
-      // Asynchronous work, such as opening a directory, ends before the next event.
+      // Let asynchronous work, such as opening a directory, finish before the next event.
       if (this.#isSettling) await new Promise((resolve) => setImmediate(resolve));
       this.#isSettling = false;
       world.network.flush();
@@ -332,5 +335,5 @@ const STATES: Readonly<Record<string, string>> = {
 
 const linkOf = (a: number, b: number): string => `${Math.min(a, b)}.${Math.max(a, b)}`;
 
-/** How moves name a message. */
+/** The name by which moves refer to a message. */
 export const nameOf = ({ type, from, to }: Letter): string => `${type}.${from}.${to}`;

@@ -1,20 +1,23 @@
-/** A run as the part of an address behind the #. It names the release and the outcome, since another may play it differently. */
+/**
+ * Encodes a playground run as a URL fragment, for shareable links. The link includes the release and the outcome,
+ * because another release may replay the same moves differently.
+ */
 import { crc32 } from 'node:zlib';
 import { bugOf } from './exercises.js';
 import { Game, type View } from './game.js';
 
 export interface Run {
   readonly replicas: number;
-  /** The exercise whose rule is switched off; empty: none. */
+  /** The exercise whose rule is disabled, or an empty string for none. */
   readonly broken: string;
   readonly moves: readonly string[];
 }
 
 export const SIZES = [3, 5, 7];
-/** A longer link would keep the page busy for long. */
+/** A longer link would block the page for too long. */
 const MOVES_MAX = 2_000;
 
-/** @throws Error that says what is wrong with the link */
+/** @throws Error describing what is wrong with the link */
 export function runIn(link: URLSearchParams): Run {
   const replicas = Number(link.get('replicas') ?? 3);
   const moves = link.get('moves')?.split(' ').filter(Boolean) ?? [];

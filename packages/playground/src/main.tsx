@@ -1,4 +1,4 @@
-/** The page of the playground. */
+/** The playground's entry point and page layout. */
 import { DisksView, HelpBubble, Picture, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
 import { useSignal } from '@preact/signals';
 import { render } from 'preact';
@@ -21,7 +21,7 @@ import {
 } from './session.js';
 
 const PACES = { slow: 2_400, steady: 1_200, quick: 300 };
-/** How many moves are told in words. */
+/** The number of recent moves that are described in text. */
 const TOLD = 4;
 
 function Page() {
@@ -150,7 +150,7 @@ function GameView({ run, game, correct }: Shown) {
   );
 }
 
-/** Chooses the size of the cluster and the rule that is switched off, and tells its exercise. */
+/** Selects the cluster size and the rule to disable, and shows that rule's exercise. */
 function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
   const exercise = EXERCISES[broken];
   const breakRule = (name: string): void =>

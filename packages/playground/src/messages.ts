@@ -1,24 +1,27 @@
-/** The messages between replicas, as the player sees them. */
+/** Describes the messages between replicas for the player. */
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import type { PeerMessage } from '@kvd/replica';
 import { valueText } from '@kvd/sim';
 
-/** A message that waits on its way until the player decides about it. */
+/** A message that stays in flight until the player decides what happens to it. */
 export interface Letter {
   readonly id: number;
   readonly from: number;
   readonly to: number;
   readonly type: string;
-  /** What it says, in a sentence. */
+  /** The message's content, as a sentence. */
   readonly says: string;
-  /** True when only the player lets it through. */
+  /** True if the message is held, so that only an explicit move delivers it. */
   readonly isHeld: boolean;
 }
 
 const entryText = ({ slot, ballot, value, chosen }: LogEntry): string =>
   `${valueText(value)} in slot ${slot} ${chosen ? 'as chosen' : `at ${formatBallot(ballot)}`}`;
 
-/** What the message says. Null: it passes unseen, as heartbeats do unless somebody asks for them. */
+/**
+ * Describes the message in a sentence. Returns null for a hidden message; heartbeats are hidden unless the player turns
+ * them on.
+ */
 export function sayingOf(message: PeerMessage, showsHeartbeats: boolean): string | null {
   const ballot = 'ballot' in message ? formatBallot(message.ballot) : '';
   switch (message.type) {

@@ -1,4 +1,4 @@
-/** The little of Node.js that the simulator uses, for browsers. The bundler puts this in its place. */
+/** Browser shims for the few Node.js APIs that the simulator uses. The bundler substitutes this module for them. */
 import { sha256 } from '@noble/hashes/sha2';
 import { Buffer } from 'buffer/index.js';
 import checksums from 'crc-32';
@@ -27,7 +27,7 @@ export function createHash(): object {
   };
 }
 
-/** A timer would take 4 ms. */
+/** Uses a message channel, because a timer would take 4 ms. */
 export function setImmediate(task: () => void): void {
   const { port1, port2 } = new MessageChannel();
   port1.addEventListener('message', task);

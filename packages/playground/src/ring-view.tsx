@@ -1,11 +1,11 @@
-/** The replicas in a ring with the messages between them, and buttons for what can be done to each. */
+/** Draws the replicas as a ring with the in-flight messages between them, and the buttons that act on each. */
 import { nameOf, type View } from './game.js';
 import type { Letter } from './messages.js';
 import { move } from './session.js';
 
 const RADIUS = 125;
 
-/** The move that does this to just that message. */
+/** Returns the move that applies `verb` to this particular message. */
 function moveOf(verb: string, letter: Letter, { letters }: View): string {
   const skipped = letters.filter((each) => nameOf(each) === nameOf(letter)).indexOf(letter);
   return `${verb}.${nameOf(letter)}${skipped > 0 ? `.${skipped}` : ''}`;
@@ -27,14 +27,17 @@ function MoveButton({
   );
 }
 
-/** For mouse and finger: a message passes, a link is cut or mended. The lists beside it do the same. */
+/**
+ * The ring, for mouse and touch input: a click delivers a message, or cuts or restores a link. The lists next to it
+ * offer the same actions.
+ */
 export function RingView({ view }: { readonly view: View }) {
   const { replicas, letters } = view;
   const place = (id: number): readonly [number, number] => {
     const angle = (2 * Math.PI * (id - 1)) / replicas.length;
     return [RADIUS * Math.sin(angle), -RADIUS * Math.cos(angle)];
   };
-  /** A message waits on its own side of the link, behind older ones. */
+  /** A message is drawn on its direction's side of the link, behind older messages. */
   const wayOf = (letter: Letter): Record<string, string> => {
     const [[x, y], [toX, toY]] = [place(letter.from), place(letter.to)];
     const [dx, dy] = [toX - x, toY - y];
@@ -87,7 +90,7 @@ export function RingView({ view }: { readonly view: View }) {
   );
 }
 
-/** The names that "Paxos Made Simple" has made known. */
+/** The phase names popularized by "Paxos Made Simple". */
 const MARKS: Readonly<Record<string, string>> = {
   prepare: '1a',
   promise: '1b',

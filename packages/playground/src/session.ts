@@ -1,4 +1,4 @@
-/** What the page shows, and how moves and the address change it. */
+/** The state of the playground page, and how moves and the URL update it. */
 import { readTrace, type Trace } from '@kvd/console';
 import { reasonOf } from '@kvd/protocol';
 import { planOf, simulate } from '@kvd/sim';
@@ -6,27 +6,27 @@ import { batch, effect, signal } from '@preact/signals';
 import type { Game, View } from './game.js';
 import { linkOf, outcomeOf, played, type Run, runIn } from './link.js';
 
-/** The bundler puts the release here. */
+/** The release version, substituted by the bundler. */
 declare const VERSION: string;
 
 export interface Shown {
   readonly run: Run;
   readonly game: Game;
-  /** The same moves with all rules, once the broken one has done harm. */
+  /** The same moves replayed with all rules enabled. Set once the disabled rule has caused a violation. */
   readonly correct: Game | null;
 }
 
 export const shown = signal<Shown | null>(null);
-/** How many of the moves are shown. */
+/** The playback position: the number of moves shown. */
 export const at = signal(0);
 export const playing = signal(false);
-/** A run of kvd-sim, which is shown instead. */
+/** A kvd-sim trace. If set, it is shown instead of the game. */
 export const trace = signal<Trace | null>(null);
 export const problem = signal('');
 
 let queue = Promise.resolve();
 
-/** Changes take their turn, so a quick player loses no move. */
+/** Runs state changes one at a time, so that no move is lost when the player clicks quickly. */
 function inTurn(failure: string, change: () => Promise<void>): void {
   queue = queue
     .then(change)
@@ -43,7 +43,7 @@ async function show(run: Run, game: Game, position = run.moves.length): Promise<
   });
 }
 
-/** With `plays` it is shown move by move. */
+/** Starts a run. If `plays` is true, it is played back move by move. */
 export function begin(run: Run, plays = false): void {
   inTurn('This cannot be played', async () => {
     await show(run, await played(run), 0);
@@ -51,7 +51,9 @@ export function begin(run: Run, plays = false): void {
   });
 }
 
-/** Makes a move at the place that is shown. Moves behind it are forgotten, and the run is made again from its start. */
+/**
+ * Makes a move at the current playback position. Any later moves are discarded, and the run is replayed from the start.
+ */
 export function move(name: string): void {
   inTurn('This move failed', async () => {
     if (shown.value === null) return;
@@ -75,7 +77,7 @@ export function openTrace(file: File): void {
   });
 }
 
-/** Shows what the address says. */
+/** Loads and shows the run that the URL describes. */
 export function openLink(): void {
   const link = new URLSearchParams(location.hash.slice(1));
   inTurn('This link cannot be played', async () => {

@@ -1,9 +1,9 @@
 /**
- * Every error that reaches a user: its stable code, whether anything was done, its HTTP status and kvctl's
- * exit code. Messages may change; codes do not.
+ * The catalog of user-visible errors. Each has a stable code, an outcome (whether anything was done), an HTTP status
+ * and a kvctl exit code. Messages may change; codes do not.
  */
 
-/** `not-done`: certainly nothing was done. `unknown`: it may have been done, or may yet be. */
+/** `not-done`: the request definitely had no effect. `unknown`: it may have been applied, or may still be. */
 export type Outcome = 'not-done' | 'unknown';
 
 export interface ErrorMeaning {
@@ -11,8 +11,8 @@ export interface ErrorMeaning {
   readonly exitCode: number;
   readonly outcome: Outcome;
   /**
-   * May the same request be sent again? After an unknown outcome only if it carries a session or an
-   * idempotency key.
+   * Whether the same request may be retried. After an unknown outcome, only if it carries a session or an idempotency
+   * key.
    */
   readonly retry: boolean;
 }
@@ -35,7 +35,7 @@ export const ERRORS = {
   KVD_IDEMPOTENCY_CONFLICT: meaning(409, 4, 'not-done', false),
   KVD_COMPACTED: meaning(410, 4, 'not-done', false),
   KVD_SESSION_EXPIRED: meaning(410, 4, 'unknown', false),
-  /** The client has said that it had the result, so the cluster has forgotten it. */
+  /** The client has acknowledged the result, so the cluster has discarded it. */
   KVD_SEQUENCE_FORGOTTEN: meaning(410, 4, 'unknown', false),
   KVD_TOO_LARGE: meaning(413, 4, 'not-done', false),
   KVD_OVERLOADED: meaning(429, 3, 'not-done', true),
@@ -45,9 +45,9 @@ export const ERRORS = {
   KVD_STORAGE: meaning(503, 3, 'not-done', true),
   /** This replica's state contradicts the majority's (S12). */
   KVD_STATE_DIVERGED: meaning(503, 3, 'not-done', true),
-  /** A read was not answered in time. */
+  /** A read timed out. */
   KVD_TIMEOUT: meaning(503, 3, 'not-done', true),
-  /** A mutation was sent and not answered in time, or its slot in the log was lost. */
+  /** A mutation was sent and no response arrived in time, or its slot in the log was lost. */
   KVD_OUTCOME_UNKNOWN: meaning(504, 5, 'unknown', true),
   /** The client was closed, or its AbortSignal fired, before the request was sent. */
   KVD_CLOSED: meaning(503, 3, 'not-done', false),
@@ -56,25 +56,25 @@ export const ERRORS = {
   KVD_FUTURE_REVISION: meaning(400, 4, 'not-done', false),
   /** The lease expired, was revoked, or never existed. */
   KVD_LEASE_NOT_FOUND: meaning(404, 1, 'not-done', false),
-  /** The value to add to is not a decimal number of 64 bits, or the sum would not be. */
+  /** The value to add to is not a 64-bit decimal integer, or the sum would overflow. */
   KVD_NOT_AN_INTEGER: meaning(409, 4, 'not-done', false),
-  /** Somebody asked what became of this operation before it was done. Now it never will be. */
+  /** The outcome of this operation was queried before it was applied, so it never will be. */
   KVD_FENCED: meaning(409, 4, 'not-done', false),
-  /** The writer no longer holds the lock or the office. */
+  /** The writer no longer holds the lock or the leadership. */
   KVD_LOCK_LOST: meaning(409, 1, 'not-done', false),
   /** The client did not read the events of its watch for too long. */
   KVD_WATCH_TOO_SLOW: meaning(410, 3, 'not-done', false),
-  /** The change of the members would lose the quorum, or another change must be finished first. */
+  /** The membership change would lose the quorum, or another change must finish first. */
   KVD_MEMBERS_REFUSED: meaning(409, 4, 'not-done', false),
-  /** A member of an older version would not understand the request. */
+  /** The cluster version is too low: a member running an older release would not support the request. */
   KVD_LEVEL_TOO_LOW: meaning(501, 4, 'not-done', false),
-  /** Whoever sent the request has no right to this. */
+  /** The caller lacks the permission for this request. */
   KVD_FORBIDDEN: meaning(403, 4, 'not-done', false),
-  /** The client did not prove who it is, or the replica did not. */
+  /** The client or the replica failed to authenticate. */
   KVD_UNAUTHENTICATED: meaning(401, 4, 'not-done', false),
-  /** The client chose the id of a lease that is alive. */
+  /** The client chose the id of an existing lease. */
   KVD_LEASE_EXISTS: meaning(409, 1, 'not-done', false),
-  /** The program's own apply() refused the command. */
+  /** The application's apply() rejected the command. */
   KVD_REJECTED: meaning(409, 1, 'not-done', false),
   /** The last attempt of the job has failed, or it was cancelled. */
   KVD_JOB_FAILED: meaning(409, 1, 'not-done', false),
@@ -89,9 +89,9 @@ export const ERROR_CODES = Object.keys(ERRORS) as ErrorCode[];
 export class KvdError extends Error {
   readonly code: ErrorCode;
   readonly outcome: Outcome;
-  /** Id of an operation whose outcome is unknown, SESSION.SEQUENCE, to ask the cluster about it. */
+  /** The id of an operation whose outcome is unknown, SESSION.SEQUENCE, for querying that outcome. */
   declare operationId?: string;
-  /** For a watch that ended with KVD_COMPACTED: the history up to this revision is gone. */
+  /** For a watch that ended with KVD_COMPACTED: the history up to this revision has been compacted. */
   declare compactRevision?: number;
   /** For a watch that ended: the first revision from which a new watch can start. */
   declare resumeRevision?: number;
@@ -110,15 +110,15 @@ export function withCause(error: KvdError, cause: unknown): KvdError {
   return error;
 }
 
-/** The state keeps these errors for a command, so they hold for all its attempts. */
+/** The state machine records these errors for a command, so they apply to all its attempts. */
 const OF_EVERY_ATTEMPT: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDEMPOTENCY_CONFLICT']);
 
 /**
- * What is known of a change whose last attempt ended with `code`. `mayBeDone`: another attempt may have been
- * done, or may yet be.
+ * Returns the outcome of a mutation whose last attempt ended with `code`. `mayBeDone`: another attempt may have been
+ * applied, or may still be.
  *
- * Rule: "nothing was done" holds for one attempt only, unless the state keeps the error. Replicas and clients
- *   decide it here, each for the attempts that it made. (PROTOCOL, "Exactly once")
+ * Rule: "nothing was done" applies to one attempt only, unless the state machine records the error. Replicas and
+ *   clients both decide this here, each for its own attempts. (PROTOCOL, "Exactly once")
  */
 export function outcomeOf(code: ErrorCode, mayBeDone: boolean): Outcome {
   const { outcome } = ERRORS[code];

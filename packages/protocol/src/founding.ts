@@ -1,14 +1,14 @@
 /**
- * The founding list says who the first members are: `ID=HOST:PORT,…`, where the entry of a witness ends in
- * `/witness`. Addresses may change later; the ids and roles of the founding may not.
+ * The founding list (the initial cluster membership, used for bootstrap): `ID=HOST:PORT,…`, where the entry of a
+ * witness ends in `/witness`. Addresses may change later; the initial ids and roles may not.
  */
 
 /** Ends the entry of a witness. Addresses contain no slash. */
 export const WITNESS_SUFFIX = '/witness';
 
 /**
- * The ids and roles in a founding list, sorted by id: `1,2,3/witness`. They are equal for two lists of the
- * same founding.
+ * The ids and roles in a founding list, sorted by id: `1,2,3/witness`. They are equal for two lists that describe the
+ * same initial cluster.
  */
 export function foundingMembers(founding: string): string {
   return founding
@@ -20,7 +20,7 @@ export function foundingMembers(founding: string): string {
 }
 
 /**
- * Does such a list of ids and roles name these members? It may leave out those that do not vote, which `--peers`
+ * Returns whether such a list of ids and roles matches these members. It may omit non-voting members, which `--peers`
  * cannot describe.
  */
 export function namesMembers(

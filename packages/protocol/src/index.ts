@@ -1,6 +1,6 @@
 /**
- * What clients and replicas say to each other: commands, requests, responses, errors and limits, their bytes,
- * and their form as JSON. Pure, and without dependencies, so that a client installs nothing of the servers.
+ * The wire protocol between clients and replicas: commands, requests, responses, errors and limits, with their binary
+ * and JSON encodings. Pure and without dependencies, so that installing a client pulls in no server code.
  */
 export * from './errors.js';
 export * from './founding.js';

@@ -1,13 +1,14 @@
-/** For readers that follow a journal: its numbers may go on behind a gap, as when `kvctl load` puts later entries. */
+/** Helps readers that tail a journal to cross a gap in its indexes, as when `kvctl load` writes later entries. */
 import { KvdError } from './errors.js';
 import type { JournalPage } from './requests/responses.js';
 
-/** Behind the keys of all entries. */
+/** A key suffix that sorts after the keys of all entries. */
 export const JOURNAL_END = ':';
 
 /**
- * Reads a page from `from` on, where nothing was before. `came`: the number of the first entry that came since. As long
- * as that is there, nothing is missing, and the reader goes on with the first entry.
+ * Reads a page starting at `from`, which was previously the end of the journal. The third argument is the index of the
+ * first entry appended since then. As long as that entry still exists, nothing is missing, and the reader continues
+ * with the journal's first entry.
  *
  * @throws KvdError KVD_COMPACTED: entries were deleted before they could be read
  */

@@ -1,6 +1,6 @@
 /**
- * Where the entries of a journal lie. Entry number 7 of the journal `orders` is the value of the key
- * `kvd/journal/orders/0000000000000007`, so the order of the keys is that of the entries.
+ * The key layout of journals. Entry 7 of the journal `orders` is the value of the key
+ * `kvd/journal/orders/0000000000000007`, so key order is entry order.
  */
 import { JOBS_LEVEL } from './commands/levels.js';
 import { KvdError } from './errors.js';
@@ -27,32 +27,38 @@ export const journalName: Codec<string> = nameCodec('journal');
 /** All journals are below this prefix. */
 export const JOURNALS_PREFIX = 'kvd/journal/';
 /**
- * The log of a replicated object is a journal, too, but lies among the keys of the object: that of `bank` is the journal
- * `object/bank`, below `kvd/object/bank/log/`.
+ * The log of a replicated object is also a journal, but is stored among the object's keys: the log of `bank` is the
+ * journal `object/bank`, under `kvd/object/bank/log/`.
  */
 const OBJECT = 'object/';
 /** Digits of a number in a key: enough for 2^53 - 1. */
 const NUMBER_DIGITS = 16;
 
-/** How much of a journal is kept: what either bound covers. 0: no bound of this kind; both 0: everything. */
+/**
+ * The retention policy of a journal: an entry is kept if either bound covers it. A bound of 0 does not apply; if both
+ * are 0, everything is kept.
+ */
 export interface JournalRetention {
   readonly keepEntries: number;
   /** How long entries are kept, on the cluster's clock. */
   readonly keepMs: number;
 }
 
-/** The prefix of the journal's keys. @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no journal can have the name */
+/**
+ * Returns the prefix of the journal's keys.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid journal name
+ */
 export function journalPrefix(name: string): string {
   checkJournalName(name);
   return name.startsWith(OBJECT) ? `kvd/${name}/log/` : `${JOURNALS_PREFIX}${name}/`;
 }
 
-/** The end of the key of an entry, behind the prefix of its journal. */
+/** The suffix of an entry's key, after the prefix of its journal. */
 export function journalDigits(index: number): string {
   return String(index).padStart(NUMBER_DIGITS, '0');
 }
 
-/** The number of the entry with this key; null: it is the key of no entry. */
+/** Returns the index of the entry with this key, or null if the key is not that of an entry. */
 export function journalIndex(prefix: string, key: string): number | null {
   const digits = key.slice(prefix.length);
   if (!key.startsWith(prefix) || !/^\d{16}$/.test(digits)) return null;
@@ -61,15 +67,15 @@ export function journalIndex(prefix: string, key: string): number | null {
 }
 
 /**
- * The keys that the state numbers: prefix, name and digits. The first digit is 0: a number that leaves no room above it
- * was made up.
+ * The keys whose sequence numbers the state machine assigns: prefix, name and digits. The first digit must be 0: a
+ * number so high that it leaves no room above it cannot be genuine.
  */
 const ENTRY = /^(kvd\/(?:journal\/([^/]+)|(object\/[^/]+)\/log)\/)0(\d{15})$/;
 const PLACE = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?0(\d{15})$/;
 
 /**
- * The number in a key that looks as if the state had made it at this level, with the prefix that has the numbers; null:
- * it does not.
+ * If the key looks like one that the state machine generates at this cluster version, returns its sequence number and
+ * the prefix that the sequence belongs to. Otherwise returns null.
  */
 export function numberInKey(
   key: string,
@@ -83,7 +89,7 @@ export function numberInKey(
   return isKnown && isName('queue', queue) ? { prefix, number: Number(place) } : null;
 }
 
-/** Can there be a journal or queue with this name? Keys that are put by hand may have any. */
+/** Whether this is a valid journal or queue name. Keys written by hand may contain any name. */
 function isName(what: 'journal' | 'queue', name: string): boolean {
   try {
     checkName(what, name);
@@ -98,7 +104,7 @@ export function checkJournalName(name: string): void {
   checkName('journal', name);
 }
 
-/** The name that was checked last. Mostly the next entry is for the same journal. */
+/** The name that was validated last. The next entry is usually for the same journal. */
 let checked = '';
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
@@ -106,7 +112,7 @@ export function checkName(what: 'journal' | 'queue', name: string): void {
   if (what === 'journal' && name !== '' && name === checked) return;
   const bad = (why: string): KvdError => new KvdError('KVD_BAD_REQUEST', `the name of a ${what} ${why}`);
   if (typeof name !== 'string' || name === '') throw bad('is text with at least one character');
-  // With a slash, the keys of one journal could lie among those of another.
+  // With a slash, the keys of one journal could fall among those of another.
   const own = what === 'journal' && name.startsWith(OBJECT) ? name.slice(OBJECT.length) : name;
   if (own === '' || /[/\p{Cc}]/u.test(own) || !name.isWellFormed())
     throw bad('has no slash and no control characters');

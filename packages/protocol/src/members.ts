@@ -1,7 +1,7 @@
 /**
- * Requests and reports about the members of a cluster (MEMBERSHIP.md). A change names the state to
- * reach, not the steps to it, so that it can be requested again after any failure. members-json.ts has the
- * form on the wire and over HTTP.
+ * Cluster membership requests and reports (MEMBERSHIP.md). A change is declarative: it specifies the target state, not
+ * the steps to reach it, so it can be retried after any failure. members-json.ts defines the encoding on the wire and
+ * over HTTP.
  */
 
 // Identifiers that clients see. The core has types of the same shape in packages/paxos/src/types.ts, because
@@ -38,33 +38,30 @@ export type MemberChange =
   | { readonly type: 'remove'; readonly replicaId: ReplicaId }
   /** Makes a learner a voter (or a witness) once it has caught up. */
   | { readonly type: 'promote'; readonly replicaId: ReplicaId }
-  /** Makes a member a learner for good. */
+  /** Demotes a member to a learner permanently. */
   | { readonly type: 'demote'; readonly replicaId: ReplicaId }
   /** Accepts the member's current directory after it has lost its disk (`--readmit manual`). */
   | { readonly type: 'readmit'; readonly replicaId: ReplicaId }
   /** Sets how many members must accept in phase 2. 0: a majority. */
   | { readonly type: 'accept-quorum'; readonly size: number }
-  /** Makes a member the leader. 0: the fittest one except the current leader. */
+  /** Transfers leadership to a member. 0: the best candidate other than the current leader. */
   | { readonly type: 'move-leader'; readonly replicaId: ReplicaId };
 
 export interface MembersQuery {
   /** Null: only report. */
   readonly change: MemberChange | null;
-  /** Report what the change would do, and do nothing. */
+  /** Dry run: report what the change would do, without doing it. */
   readonly plan: boolean;
-  /**
-   * Make the change even if it leaves no quorum that can be reached now. Unsafe changes are refused all the
-   * same.
-   */
+  /** Make the change even if it leaves no currently reachable quorum. Unsafe changes are still rejected. */
   readonly force: boolean;
 }
 
-/** Which failures a configuration survives. */
+/** The fault tolerance of a configuration. */
 export interface Tolerance {
   readonly voters: number;
   readonly acceptQuorum: number;
   readonly prepareQuorum: number;
-  /** How many voting members may be down at once while the cluster goes on. Assumes that all are up now. */
+  /** How many voting members may be down at once while the cluster stays available. Assumes that all are up now. */
   readonly crashes: number;
   /** How many disks may be lost at once without losing acknowledged writes. */
   readonly lostDisks: number;
@@ -84,7 +81,7 @@ export interface MemberReport {
   /** The member that leaves when this one is promoted; 0: none. */
   readonly replaces: ReplicaId;
   readonly leader: boolean;
-  /** The leader is connected with the directory that the configuration names. */
+  /** Whether the leader is connected to the incarnation (data directory) that the configuration lists. */
   readonly reachable: boolean;
   /**
    * The slot up to which its disk holds all chosen values, as it reported last. Null: it has not reported.
@@ -94,13 +91,13 @@ export interface MemberReport {
   readonly lag: number | null;
   readonly slowMs: number | null;
   /**
-   * Another directory that is connected under this id: the member has lost its disk, or runs twice. Empty:
-   * none.
+   * Another incarnation (data directory) that is connected under this id, because the member has lost its disk or is
+   * running twice. Empty if there is none.
    */
   readonly stranger: Incarnation | '';
   /**
-   * For people: what is wrong with the member, and what is being done or has to be done about it. Empty:
-   * nothing is.
+   * A human-readable note on what is wrong with the member, and what is being done or must be done about it. Empty if
+   * nothing is wrong.
    */
   readonly note: string;
 }
@@ -119,11 +116,11 @@ export interface PlanStep {
   readonly what: string;
   readonly during: Tolerance;
   readonly after: Tolerance;
-  /** Why the change is refused. Empty: it is not. */
+  /** Why the change is rejected. Empty if it is not. */
   readonly refused: string;
   /** Would the change be made with `force`? */
   readonly forceable: boolean;
-  /** What to know before making the change: which members cannot vote now, and which are behind. */
+  /** Warnings to consider before making the change: which members cannot vote now, and which are lagging. */
   readonly warnings: readonly string[];
 }
 
@@ -143,6 +140,6 @@ export interface MembersReport {
   readonly waiting: readonly WaitingReplica[];
   /** What the change did or, with `plan`, would do. Empty without a change. */
   readonly steps: readonly PlanStep[];
-  /** For people: what became of the requested change. */
+  /** A human-readable result of the requested change. */
   readonly message: string;
 }

@@ -1,6 +1,11 @@
-/** Where replicas can run (docs/INSTALL.md, "Platforms and runtimes"). Clients run everywhere. */
+/**
+ * The platforms on which replicas are supported (docs/INSTALL.md, "Platforms and runtimes"). Clients run everywhere.
+ */
 
-/** Why no replica runs, and no data directory is written, on this `process.platform`; null: they are. */
+/**
+ * Returns why replicas cannot run, and data directories cannot be written, on this `process.platform`; null if it is
+ * supported.
+ */
 export function whyNoReplicaOn(platform: string): string | null {
   if (platform !== 'win32') return null;
   return (

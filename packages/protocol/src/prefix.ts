@@ -1,4 +1,4 @@
-/** The range that has this key alone. The next possible key has one more byte, which is zero. */
+/** Returns the range that contains only this key. The next possible key is this key followed by a zero byte. */
 export function rangeOfKey(key: Uint8Array): { readonly from: Uint8Array; readonly to: Uint8Array } {
   const to = new Uint8Array(key.length + 1);
   to.set(key);

@@ -1,22 +1,23 @@
 /**
- * The keys below `kvd/`: jobs, locks, elections, journals, permits. Programs change them all day, so their history is
- * kept for a shorter time than that of other keys, and has a compact revision of its own.
+ * The system keyspace: the keys under `kvd/`, which hold jobs, locks, elections, journals and permits. They change
+ * constantly, so their history is retained for a shorter time than that of other keys, and has its own compact
+ * revision.
  */
 const FROM = 'kvd/';
 const TO = 'kvd0';
 
-/** The ranges of all other keys, as text. */
+/** The ranges of all other keys, as key strings. */
 export const OTHER_KEYS = [
   { from: '', to: FROM },
   { from: TO, to: '' },
 ] as const;
 
-/** `key` is text with one character a byte, as all text here. */
+/** `key` is a key string (one character per byte), as are all strings in this file. */
 export function isOfPrograms(key: string): boolean {
   return key.startsWith(FROM);
 }
 
-/** Can a key k with from <= k < to be one of programs? An empty `to` means no upper bound. */
+/** Whether the range from <= k < to can contain a system key. An empty `to` means no upper bound. */
 export function holdsPrograms({ from, to }: { readonly from: string; readonly to: string }): boolean {
   return from < TO && (to === '' || to > FROM);
 }

@@ -1,4 +1,4 @@
-/** The keys of a queue, and the transactions by which the client and HTTP look after it (JOBS.md). Pure. */
+/** The keys of a queue, and the transactions with which the client and the HTTP API manage it (JOBS.md). Pure. */
 import type { Compare } from './commands/commands.js';
 import type { TxnParts } from './commands/txn-codec.js';
 import { KvdError } from './errors.js';
@@ -10,10 +10,10 @@ import { type JobRecord, type QueueLimit, queuePrefix, stepKey, stepsPrefix } fr
 import { checkTimetable, hasScheduleEnded, scheduledJobId, type Timetable } from './schedules.js';
 import { checkOptionNames } from './text/option-names.js';
 
-/** What the jobs of a schedule have. */
+/** The options of the jobs that a schedule adds. */
 export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
 
-/** Where a worker leaves a job. */
+/** The state transition with which a worker ends its hold on a job. */
 export interface Leaving extends MoveJobOptions {
   readonly to: JobTarget;
 }
@@ -21,18 +21,18 @@ export interface Leaving extends MoveJobOptions {
 /** The order in which jobs of all states are listed. */
 export const LISTED_STATES: readonly JobState[] = ['running', 'waiting', 'delayed', 'failed', 'done'];
 
-/** Begins the reason in the history when a job is cancelled. */
+/** The prefix of the reason that is recorded in the history when a job is cancelled. */
 export const CANCELLED = 'the job was cancelled';
-/** The error of a job that no worker has ended. */
+/** The error of a job whose last attempt was never ended by its worker. */
 export const LAST_WORKER_GONE =
   'the worker of the last attempt is gone: it crashed, was cut off from the cluster, or was blocked for longer than its ttlMs';
 
-/** A pause between attempts does not get longer than this. */
+/** The maximum backoff between attempts. */
 const BACKOFF_MS_MAX = 24 * 3_600_000;
-/** Characters that are kept of the error of an attempt. */
+/** The maximum number of characters kept of an attempt's error. */
 const ERROR_LENGTH_MAX = 4_000;
 
-/** Where a job goes after an attempt that has failed. */
+/** Returns the transition for a job after a failed attempt: a retry with exponential backoff, or final failure. */
 export function afterFailure({ attempts, backoffMs }: JobRecord, attempt: number, error: string): Leaving {
   const value = error.slice(0, ERROR_LENGTH_MAX);
   if (attempt >= attempts) return { to: 'failed', value };
@@ -43,7 +43,7 @@ export function afterFailure({ attempts, backoffMs }: JobRecord, attempt: number
   };
 }
 
-/** The reason to note for a cancelled job. Those who wait for its result read it there. */
+/** The reason to record for a cancelled job. Clients waiting for its result read it from the history. */
 export function whyCancelled(reason = ''): string {
   return reason === '' ? CANCELLED : `${CANCELLED}: ${reason}`;
 }
@@ -74,7 +74,7 @@ const txn = (compares: readonly Compare[], ...success: readonly TxnOperation[]):
 export class QueueKeys {
   readonly prefix: string;
 
-  /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no queue can have the name */
+  /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid queue name */
   constructor(readonly queue: string) {
     this.prefix = queuePrefix(queue);
   }
@@ -104,12 +104,12 @@ export class QueueKeys {
     return txn([this.has('job', id), this.has('done', id, false)], ...this.deletes(id, 'job'));
   }
 
-  /** Deletes a failed job, also below level 6. */
+  /** Deletes a failed job. Also works below cluster version 6. */
   drop(id: string): TxnParts {
     return txn([this.has('failed', id)], ...this.deletes(id, 'failed', 'tries', 'job'));
   }
 
-  /** Deletes a job that is done and still kept. */
+  /** Deletes a completed job that is still retained. */
   dropDone(id: string): TxnParts {
     return txn([this.has('done', id)], ...this.deletes(id, 'job'));
   }
@@ -118,7 +118,7 @@ export class QueueKeys {
     return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
   }
 
-  /** Does the operations if the job still runs with this claim. */
+  /** Applies the operations if the job is still running with this claim. */
   whileHeld(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
     const key = Buffer.from(this.of('running', id));
     return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
@@ -140,8 +140,8 @@ export class QueueKeys {
   }
 
   /**
-   * Rule: a schedule that is said again as it is keeps its next time.
-   * Why: programs say it at every start, and would put off its jobs or skip one.
+   * Rule: a schedule that is declared again unchanged keeps its next run.
+   * Why: applications declare their schedules at every start, and would otherwise postpone a job or skip one.
    */
   schedule(
     id: string,
@@ -153,7 +153,7 @@ export class QueueKeys {
     const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, ...others } = options;
     for (const name of Object.keys(others))
       throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${name}'`);
-    // Refuses what no job could have.
+    // Rejects data and options that would not be valid for a job.
     for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
     const terms = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
     const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...terms });

@@ -1,17 +1,17 @@
-/** Where the jobs of a queue lie (JOBS.md, "Keys"). They are ordinary keys. */
+/** The key layout and records of a job queue (JOBS.md, "Keys"). Jobs are stored as ordinary keys. */
 import { checkName, journalDigits } from './journals.js';
 import { JOB_DELAY_MS_MAX } from './limits.js';
 
 /** A job as it is stored. */
 export interface JobRecord {
   readonly data: unknown;
-  /** How often it may begin before it counts as failed. */
+  /** The maximum number of attempts before the job is marked as failed. */
   readonly attempts: number;
-  /** The time in ms before the second attempt. */
+  /** The delay in ms before the second attempt. */
   readonly backoffMs: number;
-  /** The time in ms that an attempt may take. */
+  /** The timeout of one attempt, in ms. */
   readonly attemptTimeoutMs?: number;
-  /** How long the job and its id stay after the end. */
+  /** How long the job and its id are retained after it has finished. */
   readonly keepMs?: number;
   /** Missing below JOBS_LEVEL. */
   readonly addedMs?: number;
@@ -30,7 +30,7 @@ export interface CrashRecord {
 /** Why a schedule did not add its latest job. These words are stored, so they never change. */
 export type SkipReason = 'quota-exceeded' | 'data-too-large' | 'too-many-queues';
 
-/** Could a job have been added with these options? A record that was written by hand may hold anything. */
+/** Whether a job could have been added with these options. A record that was written by hand may contain anything. */
 export function hasValidOptions({
   attempts,
   backoffMs,
@@ -43,7 +43,7 @@ export function hasValidOptions({
   );
 }
 
-/** So many jobs begin in `perMs` at most, of all workers together. */
+/** A rate limit: at most `jobs` jobs start in `perMs`, across all workers. */
 export interface QueueLimit {
   readonly jobs: number;
   readonly perMs: number;
@@ -52,10 +52,13 @@ export interface QueueLimit {
 /** `next` of the page for a worker whose key is gone. */
 export const WORKER_GONE = 'gone';
 
-/** Priorities go from minus this to this. */
+/** Priorities range from the negative of this value to this value. */
 export const JOB_PRIORITY_MAX = 999_999;
 
-/** The prefix of the queue's keys. @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no queue can have the name */
+/**
+ * Returns the prefix of the queue's keys.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid queue name
+ */
 export function queuePrefix(name: string): string {
   checkName('queue', name);
   return `kvd/queue/${name}/`;
@@ -69,17 +72,23 @@ export function jobOrder(number: number, priority = 0): string {
   return `${priority > 0 ? '+' : ':'}${rank}-${digits}`;
 }
 
-/** The end of the key of a job's place, behind the prefix of its queue. `dueMs` 0: it may begin at once. */
+/**
+ * The key that holds a job's position in the queue, relative to the queue's prefix. `dueMs` 0: the job may start
+ * immediately.
+ */
 export function jobPlace(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${journalDigits(dueMs)}-${order}`;
 }
 
-/** Behind the prefix of the queue. Slashes in the id are escaped, so that no job's prefix contains another job's steps. */
+/**
+ * The prefix of a job's steps, relative to the queue's prefix. Slashes in the id are escaped, so that no job's prefix
+ * contains another job's steps.
+ */
 export function stepsPrefix(id: string): string {
   return `step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
 }
 
-/** The key of a step, behind the prefix of its queue. */
+/** The key of a step, relative to the queue's prefix. */
 export function stepKey(id: string, number: number): string {
   return stepsPrefix(id) + String(number).padStart(5, '0');
 }

@@ -1,4 +1,7 @@
-/** Validates schedules and computes their next run. The leader's result counts, because runtimes know different time zones. */
+/**
+ * Validates schedules and computes their next run. The leader's result is authoritative, because runtimes support
+ * different time zones.
+ */
 import { CronDate } from 'croner';
 import { nextLocalTime } from './cron/calendar.js';
 import { parseCron, quoted } from './cron/expression.js';
@@ -52,7 +55,10 @@ function instantOfDate(text: string, zone: TimeZone): number {
   }
 }
 
-/** Returns its fields in a fixed order. @throws KvdError KVD_BAD_REQUEST: it would add no job after `nowMs` */
+/**
+ * Validates a timetable, and returns its fields in a fixed order.
+ * @throws KvdError KVD_BAD_REQUEST: it would add no job after `nowMs`
+ */
 export function checkTimetable(given: Timetable, nowMs: number): Timetable {
   const { cron, timeZone, everyMs, ...others }: Partial<CronLine & { readonly everyMs: number }> =
     given ?? {};
@@ -100,8 +106,8 @@ function whyNoRun(cron: string, zone: TimeZone, nowMs: number): string {
 }
 
 /**
- * Refuses an ambiguous abbreviation, unless the schedule is already stored with it: a program that declares its
- * schedules at every start must keep starting. `stored` is the value of the schedule's key, if it has one.
+ * Rejects an ambiguous abbreviation, unless the schedule is already stored with it: an application that declares its
+ * schedules at every start must still be able to start. `stored` is the value of the schedule's key, if it has one.
  *
  * @throws KvdError KVD_BAD_REQUEST
  */

@@ -1,9 +1,11 @@
 /**
- * Keeps room for others when somebody takes all that there is of something: sessions, leases, watches, requests.
+ * Fair sharing of limited resources (sessions, leases, watches, requests): reserves capacity for other clients when one
+ * client exhausts a limit.
  *
- * Rule: up to the limit, anybody may take more. Above it there is a reserve of a tenth, for those who hold less
- * than what is free of it. Why it works: whoever has used up the limit holds more than that, and so does whoever
- * uses up half of the rest. The others always find room. (Dynamic thresholds: Choudhury and Hahne, 1998)
+ * Rule: up to the limit, any client may take more. Above it there is a reserve of one tenth, available to clients that
+ *   hold less than the free part of the reserve.
+ * Why it works: a client that has exhausted the limit holds more than that, and so does a client that takes half of the
+ *   remainder. The others always find capacity. (Dynamic thresholds: Choudhury and Hahne, 1998)
  */
 
 /** The limit together with its reserve. */
@@ -11,7 +13,7 @@ export function withReserve(max: number): number {
   return Math.floor(max * 1.1);
 }
 
-/** May a client that holds `own` of `all` have one more? */
+/** Whether a client that holds `own` out of a total of `all` may take one more. */
 export function hasRoomFor(own: number, all: number, max: number): boolean {
   return all < max || own < withReserve(max) - all;
 }

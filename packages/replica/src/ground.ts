@@ -1,8 +1,9 @@
 /**
- * What every part of a replica stands on: the core, the log, the peers. Each part says at its top what else it uses.
- * They lie above each other in this order, and call upwards only what they name there:
+ * The replica context: the dependencies that all components of a replica share, such as the Paxos core, the log and the
+ * peers. Each component declares at its top what else it uses. The components are layered in this order, and call a
+ * higher layer only through what they declare there:
  *
- *     ground < membership < keeper < serving < requests < notices < loop < roles, inbox < replica
+ *     context < membership < keeper < serving < requests < notices < loop < roles, inbox < replica
  */
 import type { Identity, PaxosNode, ReplicaId, Slot } from '@kvd/paxos';
 import type { PaxosRole, ReplicaOptions, ReplicaPorts } from './api.js';
@@ -26,18 +27,18 @@ export interface Ground {
   readonly levels: Levels;
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
-  /** The roles that chaos has killed. */
+  /** The roles that were killed by chaos testing. */
   readonly down: Set<PaxosRole>;
   /** The owner sets these three (ReplicaApi). */
   readonly slowMs: number;
   readonly isDiskFull: boolean;
   readonly logReadFrom: () => Slot;
   readonly stopped: boolean;
-  /** Never less than one. */
+  /** Converts a duration to ticks, never less than one. */
   ticks(ms: number): number;
 }
 
-/** Adds the number of the replica to each event of the trace. */
+/** Adds the replica's id to each trace event. */
 export class Tracer {
   constructor(
     private readonly trace: Trace,

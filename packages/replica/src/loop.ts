@@ -1,6 +1,7 @@
 /**
- * What a replica does after each input: it asks the core what is to be done, does it, applies what is chosen, and
- * answers, until nothing more can be done at once. And what it does when its log or its state fails.
+ * The replica's main loop. After each input it takes the core's effects, executes them, applies the chosen slots and
+ * responds to requests, until no more progress is possible without waiting. It also handles failures of the log and the
+ * state.
  */
 import type {
   ChosenEntry,
@@ -22,13 +23,13 @@ const PROMPT_COMMANDS_MAX = 8;
 
 export class Loop {
   private isRunning = false;
-  /** True after endOfTurn was asked for, until it comes. */
+  /** True while an endOfTurn callback is scheduled. */
   private turnEnds = false;
 
   constructor(
     private readonly replica: Parts & {
       readonly notices: Notices;
-      /** Ends a stop once everything is answered and flushed. */
+      /** Completes a shutdown once all requests are answered and everything is flushed. */
       finishStop(): void;
     },
   ) {}
@@ -40,7 +41,7 @@ export class Loop {
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.carryOut(ready);
       keeper.applier.pump(node.chosenThrough);
-      // Comes first, so that a watch that lost its right gets nothing that was written after that.
+      // Runs first, so that a watch that lost its permission receives nothing that was written afterward.
       watchRights.onApplied();
       watches.onRevisions();
       requests.pump();
@@ -49,7 +50,7 @@ export class Loop {
     } while (node.hasReady || requests.hasWork);
   }
 
-  /** Does what the core wants. */
+  /** Executes the core's effects. */
   private carryOut(ready: Ready): void {
     const { steps, node, traffic, membership, driver, keeper, catchUp, requests } = this.replica;
     steps.onReady(ready, node.isLeading);
@@ -65,7 +66,7 @@ export class Loop {
     keeper.startSnapshot(ready.snapshotFrom);
   }
 
-  /** A write of the log is on disk. Now the messages may leave that waited for it. */
+  /** A log write is on disk. The messages that waited for it may now be sent. */
   onPersisted(marker: MarkerNumber, after: readonly Envelope[], persist: Persist): void {
     const { steps, traffic, node, keeper, stopped } = this.replica;
     if (stopped) return;
@@ -76,7 +77,7 @@ export class Loop {
     this.drain();
   }
 
-  /** The keeper has applied a slot. */
+  /** The state keeper has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void {
     const { steps, ports, requests, notices, membership } = this.replica;
     steps.onApplied(entry.slot, ports.state.revision);
@@ -85,7 +86,7 @@ export class Loop {
     membership.onApplied(entry.slot);
   }
 
-  /** Slots through this one came with a snapshot. */
+  /** The slots through this one were skipped by installing a snapshot. */
   onSkipped(slot: Slot): void {
     const { requests, notices, membership, watches } = this.replica;
     requests.onSkipped(slot);
@@ -95,15 +96,15 @@ export class Loop {
   }
 
   /**
-   * Tells followers what was chosen if somebody waits for it there. After a slot with many commands, the next
-   * slot follows soon and tells it without an extra message. If none follows, the next tick does.
+   * Notifies waiting followers of newly chosen slots. After a slot with many commands, the next slot follows soon and
+   * carries that information without an extra message. If none follows, the next tick sends it.
    */
   private tellChosen(): void {
     const { node, requests } = this.replica;
     if (node.owesNotice && requests.lastCommands <= PROMPT_COMMANDS_MAX) node.step({ type: 'tell-chosen' });
   }
 
-  /** A rebuilt learner may fetch from its own log, where no peer knows more. */
+  /** A rebuilt learner may fetch from its own log, if no peer is further ahead. */
   answerFetch(to: ReplicaId, message: Message): void {
     const { identity, traffic, node, driver } = this.replica;
     if (to !== identity.replicaId) {
@@ -115,8 +116,8 @@ export class Loop {
   }
 
   /**
-   * Called after each input. It ends, because ports complete only later. After an error nothing is ever done again, and
-   * the owner ends.
+   * Runs the loop; called after each input. It terminates because ports complete only asynchronously. After an error
+   * the loop never runs again, and the owner exits.
    */
   drain(): void {
     if (this.isRunning || this.replica.stopped) return;
@@ -124,7 +125,7 @@ export class Loop {
     try {
       this.run();
     } catch (error) {
-      // Thrown again in a turn of its own, in case a caller catches the first one.
+      // Rethrown in a separate event loop turn, in case a caller catches the first one.
       this.replica.ports.endOfTurn(() => {
         throw asDefect(error);
       });
@@ -134,7 +135,7 @@ export class Loop {
     this.replica.finishStop();
   }
 
-  /** Requests of one turn then share a slot or a read round. */
+  /** Defers the loop, so that the requests of one event loop turn share a slot or a read round. */
   drainAtEndOfTurn(): void {
     if (this.turnEnds) return;
     this.turnEnds = true;
@@ -146,7 +147,7 @@ export class Loop {
     this.drain();
   };
 
-  /** Something has completed that the owner may wait for. */
+  /** Called when an operation has completed that the owner may be waiting for. */
   progress(): void {
     this.drain();
     this.replica.notices.changed();
@@ -154,7 +155,7 @@ export class Loop {
 
   // Failures
 
-  /** The log cannot be written. Nothing that this replica says is on its disk, so it says nothing. (S1) */
+  /** The log cannot be written. Nothing that this replica would assert is on its disk, so it sends nothing. (S1) */
   onLogFailure(error: Error): void {
     this.replica.tracer.event('error', 'log-failed', { error: error.message });
     this.replica.node.poison();
@@ -163,14 +164,14 @@ export class Loop {
     this.onFailure({ kind: 'log', error });
   }
 
-  /** Called with the error that made the state untrustworthy; null: it is trusted again. */
+  /** Called with the error that made the state untrustworthy, or with null when it is trusted again. */
   onTrust(error: Error | null): void {
     const { node, membership, requests, watches, keeper, notices, down, ports } = this.replica;
     membership.onStateChanged();
     if (error !== null) {
       node.killRole('proposer');
       requests.onStateDistrusted();
-      // The clients can go on with their watches at a replica whose state is right.
+      // The clients can resume their watches on a replica whose state is correct.
       watches.endAll('KVD_STATE_DIVERGED', keeper.trouble);
       ports.listeners?.onFailure?.({ kind: 'state', error });
     } else {
@@ -180,7 +181,7 @@ export class Loop {
     notices.changed();
   }
 
-  /** Tells the owner. */
+  /** Notifies the owner. */
   onFailure(failure: ReplicaFailure): void {
     this.replica.ports.listeners?.onFailure?.(failure);
     this.progress();
@@ -188,8 +189,9 @@ export class Loop {
 }
 
 /**
- * Errors in the replica's own work. A KvdError would be taken for a fault of the sender, and the replica would go
- * on. After a defect it must stop: its work is half done, and could contradict what it has told others.
+ * Wraps an error in the replica's own work as a defect. A KvdError would be attributed to the sender, and the replica
+ * would continue. After a defect it must stop: its work is half done, and could contradict messages that it has already
+ * sent.
  */
 function asDefect(error: unknown): unknown {
   if (!(error instanceof KvdError)) return error;

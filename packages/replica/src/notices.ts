@@ -1,6 +1,6 @@
 /**
- * Notices what has changed in the core (the leader, the members, a roll-back), and tells the parts of the
- * replica and its owner.
+ * Detects changes in the core (of the leader or the members, or a rollback), and notifies the replica's components and
+ * its owner.
  */
 import { levelOf, type ReplicaId } from '@kvd/paxos';
 import type { Parts } from './parts.js';
@@ -9,7 +9,7 @@ import { compareLeaders } from './wire/batch.js';
 export class Notices {
   private wasLeading = false;
   private knownLeader: ReplicaId = 0;
-  /** The last known leader, even if it leads no more. Requests may be on their way to it. */
+  /** The last known leader, even if it no longer leads. Requests may be in flight to it. */
   private lastLeader: ReplicaId = 0;
   private rollbackReported = false;
   private knownConfiguration: unknown = null;
@@ -38,7 +38,7 @@ export class Notices {
     this.changed();
   }
 
-  /** Connects with the members, and with every replica that is connected with us. */
+  /** Connects to the members, and to every replica that has connected to us. */
   updatePeers(): void {
     this.replica.ports.transport.setPeers(
       this.replica.neighbours.wanted(this.replica.node.history.latest?.configuration),
@@ -51,8 +51,8 @@ export class Notices {
   }
 
   /**
-   * If the state has applied a batch of a higher ballot than ours, our batches would do nothing. Then this
-   * leader campaigns for a new ballot.
+   * If the state machine has applied a batch of a higher ballot than ours, our batches would have no effect. This
+   * leader then campaigns for a new ballot.
    */
   private lookForOvertaking(): void {
     const { leadingBallot } = this.replica.node;
@@ -83,7 +83,7 @@ export class Notices {
     this.changed();
   }
 
-  /** With the first write after a failure, the replica is ready again. */
+  /** The first successful write after a failure makes the replica ready again. */
   private lookAtLog(): void {
     const { takesWrites } = this.replica.driver;
     if (takesWrites === this.tookWrites) return;

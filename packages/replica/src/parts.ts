@@ -1,4 +1,7 @@
-/** All parts that do a replica's work. What drives them or describes them uses this; they do not (ground.ts). */
+/**
+ * The replica context plus all components that do a replica's work. Code that drives or describes the components uses
+ * this; the components themselves do not (ground.ts).
+ */
 import { PaxosNode } from '@kvd/paxos';
 import type { Ground } from './ground.js';
 import type { CatchUp } from './log/catch-up.js';
@@ -19,7 +22,7 @@ export interface Parts extends Ground {
   readonly catchUp: CatchUp;
 }
 
-/** Makes the core of a replica, the node that decides by the rules of Paxos, and tells it what it has to know. */
+/** Creates a replica's Paxos core and supplies its options and callbacks. */
 export function makeCore(replica: Parts): PaxosNode {
   const { identity, options, ports, levels, neighbours } = replica;
   const { promiseEntries, contacts = [] } = options;

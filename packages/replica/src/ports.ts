@@ -1,9 +1,9 @@
 /**
- * What a replica needs: a log, a state machine, a network and a trace. Each port has two implementations, for
- * kvd (LevelDB, ws, pino) and for the simulator (virtual disk, virtual network, trace).
+ * The ports through which a replica does I/O: a log, a state machine, a network and a trace. Each port has two
+ * implementations, one for kvd (LevelDB, ws, pino) and one for the simulator (virtual disk, virtual network, trace).
  *
- * A port completes through a callback, never through a promise, and before its call returned only where it says so.
- * The completion becomes an input of the replica. A replica has no clock, no timer and no randomness of its own.
+ * A port completes through a callback, never through a promise, and completes synchronously only where that is
+ * documented. The completion becomes an input of the replica. A replica has no clock, timer or randomness of its own.
  */
 import type {
   ClusterId,
@@ -53,13 +53,13 @@ import type { LeaderBallot } from './wire/batch.js';
 
 export type Done<T> = (error: Error | null, result: T) => void;
 
-/** The acceptor's log. Every write is synced. One write is under way at a time. */
+/** The acceptor's log. Every write is synced. At most one write is in flight at a time. */
 export interface LogStore {
   /** What the last opening or reload found. */
   readonly recovered: RecoveredLog;
   /**
-   * Writes a batch atomically, syncs it, and answers with the number of its marker. It is called again only
-   * after `done`. After an error, every write fails with the same error until reload.
+   * Writes a batch atomically, syncs it, and completes with the number of its marker. It is called again only after
+   * `done`. After an error, every write fails with the same error until reload.
    */
   write(batch: Persist, done: Done<MarkerNumber>): void;
   /**
@@ -67,25 +67,25 @@ export interface LogStore {
    * `bytesMax`, but at least one, and fewer or none where the log ends. A damaged record is an error.
    */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void;
-  /** Reads everything from disk again, as a new process would. Waits for a write that is under way. */
+  /** Reads everything from disk again, as a new process would. Waits for a write that is in flight. */
   reload(done: Done<RecoveredLog>): void;
   close(done: Done<void>): void;
 }
 
-/** The tokens in the state. */
+/** The authentication state: tokens and their permissions. */
 export interface Rights {
   readonly enabled: boolean;
   /** Changes whenever a token or `enabled` does. */
   readonly version: number;
   /** How many commands have changed tokens, roles or `enabled`. The same on all replicas. */
   readonly changes: number;
-  /** How often the token may ask in a second; 0: there is no limit. */
+  /** The token's rate limit in requests per second; 0 means unlimited. */
   rateOf(token: TokenId): number;
   /** The same for the bytes that it writes. */
   rateBytesOf(token: TokenId): number;
-  /** Empty: there is no such token. */
+  /** The token's name, or '' if there is no such token. */
   nameOf(token: TokenId): string;
-  /** The cluster's time at which the next token ends; null: none does. */
+  /** The cluster time at which the next token expires, or null if none does. */
   readonly nextEndMs: ClusterMs | null;
   /** What has changed since the last call. */
   takeNews(): readonly RightsChange[];
@@ -99,11 +99,11 @@ export interface StateMachine {
   readonly durableThrough: Slot;
   readonly revision: Revision;
   readonly clusterMs: ClusterMs;
-  /** The highest ballot of the batches applied. A batch of a lower ballot does nothing. */
+  /** The highest ballot of the applied batches. A batch of a lower ballot has no effect. */
   readonly leader: LeaderBallot;
   /** Running hash of what was applied, 16 hex digits. */
   readonly stateHash: string;
-  /** The applied configurations that S9 asks for at appliedThrough, ascending. */
+  /** The applied configurations that S9 requires at appliedThrough, ascending. */
   readonly configurations: readonly ConfigurationAt[];
   /** How many changed keys wait for a flush. */
   readonly dirtyKeys: number;
@@ -111,80 +111,85 @@ export interface StateMachine {
   readonly dirtyBytes: number;
 
   /**
-   * Loads what apply() will read and cannot read synchronously (ranges). True: apply() may be called at once.
-   * False: it may be called after `done`, and no other slot before. `done` may be called at once.
+   * Loads the data that apply() will need and cannot read synchronously (ranges). If it returns true, apply() may be
+   * called immediately. If it returns false, apply() may be called after `done`, and for no other slot before that.
+   * `done` may be called synchronously.
    */
   prepare(value: Value, done: Done<void>): boolean;
-  /** Would prepare() have to load so much that it is better done before the command is proposed? */
+  /** True if prepare() would have to load so much that the data is better prefetched before the command is proposed. */
   readsRanges(command: Uint8Array): boolean;
   /**
-   * Loads it now, for a later prepare(). `done` gets an error result if the command would delete too much now;
-   * null: it would not.
+   * Prefetches that data for a later prepare(). `done` receives an error result if the command would currently delete
+   * too much, and null otherwise.
    */
   foresee(command: Uint8Array, done: (refusal: CommandResult | null) => void): void;
   /**
-   * Applies the next slot; any other throws S6. It reads nothing but the state and the value, and gives the
-   * same results on every replica. A command that it cannot read gets an error result.
+   * Applies the next slot; any other slot throws S6. It reads nothing but the state and the value, and gives the same
+   * results on every replica. A command that it cannot decode gets an error result.
    *
-   * Returns one result for each command of a batch, in order; none if the batch did nothing because its
-   * leader was overtaken.
+   * Returns one result for each command of a batch, in order, or none if the batch had no effect because its leader was
+   * superseded.
    *
    * An ApplyError, from here or from prepare(), means a bug in the state machine. Any other error means that its disk
    * failed. After either, the state must be reloaded.
    */
   apply(slot: Slot, value: Value): readonly CommandResult[];
 
-  /** Reads below this revision are refused. Above it, every change is known, but for the keys of programs. */
+  /** Reads below this revision are refused. Above it, every change is available, except for system keys. */
   readonly compactRevision: Revision;
-  /** The same for these keys, whatever they are. An empty `to` means no upper bound. */
+  /** The compaction revision for any range of keys, including system keys. An empty `to` means no upper bound. */
   compactRevisionOf(range: { readonly from: Uint8Array; readonly to: Uint8Array }): Revision;
   readonly marks: HistoryMarks;
-  /** How much history is kept; 0: this bound does not apply. */
+  /** How much history is kept; 0 disables a bound. */
   readonly retention: { readonly keepRevisions: number; readonly keepMs: number };
   /**
-   * What each slot since the last call did, in order. Empty unless `watchRevisions(true)` was called. After a
-   * reload, revisions may come again.
+   * The changes made by each slot since the last call, in order. Empty unless `watchRevisions(true)` was called. After
+   * a reload, revisions may be repeated.
    */
   takeRevisions(): readonly TakenRevision[];
   watchRevisions(wanted: boolean): void;
   readonly rights: Rights;
   /**
-   * Why the token may not do something with these needs, as of the last applied slot; null: it may. `needs` is
-   * not called while rights are off, or for an admin.
+   * Permission check as of the last applied slot: why the token lacks the permissions in `needs`, or null if it has
+   * them. `needs` is not called while authentication is disabled, or for an admin.
    */
   refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null;
   auth(token: TokenId, wallMs: number, list: boolean): AuthReport;
   readonly hasLeases: boolean;
-  /** Leases that have ended by `nowMs`, at most `max`. Their owners take turns. */
+  /** At most `max` leases that have expired by `nowMs`, selected fairly among their owners. */
   dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[];
 
   /** Reads from memory or disk; throws if the record is damaged. */
   get(key: Uint8Array): Entry | null;
   /**
-   * Reads of the past. Later changes do not show in them. KVD_COMPACTED and KVD_FUTURE_REVISION are the
-   * reader's errors; any other means that the state failed.
+   * Historical reads, which are not affected by later changes. KVD_COMPACTED and KVD_FUTURE_REVISION are the caller's
+   * errors; any other error means that the state failed.
    */
   getAt(request: GetRequest, done: Done<Entry | null>): void;
-  /** One page, of now or of a revision. */
+  /** Reads one page, of the current state or at a revision. */
   scan(request: ScanRequest, done: Done<ScanPage>): void;
   history(request: HistoryQuery, done: Done<HistoryPage>): void;
   historyBack(request: HistoryBackQuery, done: Done<HistoryPage>): void;
-  /** @param now what the clocks show now */
+  /** @param now the current cluster time and wall-clock time */
   revisionAt(request: RevisionAtRequest, now: Moment, done: Done<RevisionAt>): void;
   leases(request: LeasesRequest): LeasesPage;
   journal(request: JournalRequest, done: Done<JournalPage>): void;
   journals(request: JournalsRequest): JournalsPage;
-  /** Null: there is none yet that the request waits for. takeJobNews() tells when to ask again. */
+  /** Returns null if a long poll has no result yet. takeJobNews() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
   /**
-   * What has happened since the last call to the workers and jobs that requests wait for, as waitsFor() names them.
-   * Null: that is not known, because nobody waited, or the state was replaced. `isWanted`: does any request wait?
+   * The workers and jobs that requests are waiting for and that have changed since the last call, named as by
+   * waitsFor(). Null if that is unknown, because no request was waiting or the state was replaced. `isWanted` is true
+   * if any request is waiting.
    */
   takeJobNews(isWanted: boolean): Iterable<string> | null;
   presenceOf(queue: string, worker: string): Presence;
-  /** Queues that have work at this time without a change of their keys: a bounded amount, shared fairly among them. */
+  /**
+   * The queues that have work due at this time without any change of their keys. The amount is bounded, and shared
+   * fairly among the queues.
+   */
   queuesToTend(moment: Moment, isWanted?: ScheduleFilter): QueuesToTend;
-  /** What the retention of journals does not cover at this time. `prefixes`: only that of these journals. */
+  /** The journal entries that are outside their retention at this time. `prefixes` restricts this to those journals. */
   surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<Surplus>;
 
   /**
@@ -200,7 +205,7 @@ export interface StateMachine {
    * of its log, because such a state counts as an installed snapshot.
    */
   openSnapshot(done: Done<SnapshotReader>): void;
-  /** Opens a writer beside the present state, which stays in use until finish(). (S10) */
+  /** Opens a writer alongside the current state, which stays in use until finish(). (S10) */
   createInstaller(): SnapshotInstaller;
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
@@ -224,19 +229,22 @@ export interface DueSchedule extends Omit<ScheduleTime, 'nextMs'> {
 
 export type ScheduleFilter = (schedule: DueSchedule) => boolean;
 
-/** Of a job worker. `absent`: it takes no jobs in any case, or the cluster version is too low to mark it as offline. */
+/**
+ * The presence of a job worker. `absent` means that it takes no jobs in any case, or that the cluster version is too
+ * low to mark it as offline.
+ */
 export type Presence = 'online' | 'offline' | 'absent';
 
-/** How far the history was at a moment. */
+/** The position and size of the history at a point in time. */
 export interface HistoryMark {
   readonly revision: Revision;
   readonly clusterMs: ClusterMs;
-  /** How many revisions there had been, and about how many bytes they take. Those that are compacted count, too. */
+  /** The number of revisions so far, and their approximate size in bytes. Compacted revisions are included. */
   readonly revisions: number;
   readonly bytes: number;
 }
 
-/** The marks for the keys of programs and for all others, ascending. The last one is of the latest change. */
+/** The marks for system keys and for all other keys, ascending. The last one is for the latest change. */
 export interface HistoryMarks {
   readonly others: readonly HistoryMark[];
   readonly programs: readonly HistoryMark[];
@@ -252,24 +260,24 @@ export interface Surplus {
 /** The changes of a revision, as watchers need them. */
 export interface TakenRevision extends RevisionEvents {
   /**
-   * Set if the revision did too much to be told at once. Then `events` is empty, and its changes within these
-   * keys are read from the history.
+   * Set if the revision has too many changes to be delivered at once. `events` is then empty, and its changes within
+   * this key range are read from the history.
    */
   readonly untold?: { readonly from: Uint8Array; readonly to: Uint8Array } | undefined;
 }
 
-/** A read of the history, the newest first. Each event has what the key held before. */
+/** A read of the history, newest first. Each event includes the key's previous value. */
 export type HistoryBackQuery = Pick<HistoryBackRequest, 'from' | 'to' | 'before' | 'limit'>;
 
 export type HistoryQuery = Pick<HistoryRequest, 'from' | 'to' | 'start' | 'limit'> & {
-  /** Adds to each event what the key had before. */
+  /** Adds the key's previous value to each event. */
   readonly previous: boolean;
 };
 
 export interface SnapshotReader {
   readonly slot: Slot;
   readonly configurations: readonly ConfigurationAt[];
-  /** Gives the next chunk; null after the last. */
+  /** Reads the next chunk, or null after the last. */
   next(bytesMax: number, done: Done<Uint8Array | null>): void;
   close(): void;
 }
@@ -277,9 +285,8 @@ export interface SnapshotReader {
 export interface SnapshotInstaller {
   write(records: Uint8Array, done: Done<void>): void;
   /**
-   * Checks the hash of the contents, then replaces the whole state in one synced step. After an error
-   * (damaged or incomplete contents) the present state stays. Otherwise appliedThrough and durableThrough are
-   * `slot`.
+   * Checks the hash of the contents, then replaces the whole state in one synced step. After an error (damaged or
+   * incomplete contents) the current state is kept. Otherwise appliedThrough and durableThrough are `slot`.
    */
   finish(slot: Slot, done: Done<void>): void;
   abort(): void;
@@ -290,25 +297,25 @@ export interface PeerPlaces {
   readonly id: ReplicaId;
   /** HOST:PORT. */
   readonly address: string;
-  /** Where else it may be. These are tried in turn while it is not found. */
+  /** Fallback addresses, tried in turn while the replica is not found. */
   readonly others?: readonly string[];
 }
 
-/** The network. Sending never blocks and may fail silently. What send() sends arrives in this order. */
+/** The network. Sending never blocks and may fail silently. Messages sent with send() arrive in order. */
 export interface Transport {
   /**
-   * Sends one or more encoded peer messages (peer-codec). Returns false if they certainly did not leave, because
-   * there is no connection or too much waits. True does not mean that they arrive.
+   * Sends one or more encoded peer messages (peer-codec). Returns false if they were definitely not sent, because there
+   * is no connection or too much is queued. True does not mean that they arrive.
    */
   send(to: ReplicaId, bytes: Uint8Array): boolean;
   /**
-   * True if so much is on its way to this peer that more has to wait. False also for a peer of an early release,
-   * to which nothing can be sent ahead.
+   * True if so much is in flight to this peer that further messages must queue. Always false for a peer of an early
+   * release, to which nothing can be sent ahead.
    */
   isLate(to: ReplicaId): boolean;
   /**
-   * Sends an urgent message past everything that is on its way. Returns false if it was not sent, as when
-   * nothing else is on its way.
+   * Sends an urgent message ahead of everything in flight. Returns false if it was not sent, for instance when nothing
+   * else is in flight.
    */
   sendAhead(to: ReplicaId, bytes: Uint8Array): boolean;
   /** The peers from which a frame has begun to arrive since the last call, and is not complete. */
@@ -316,39 +323,42 @@ export interface Transport {
   /** Sets the replicas to stay connected with. Called again when the configuration changes. */
   setPeers(peers: readonly PeerPlaces[]): void;
   /**
-   * From now on, the handshake names this cluster, and demands a peer that belongs to it and understands its
-   * level.
+   * From now on, the handshake identifies this cluster, and requires that a peer belongs to it and supports its cluster
+   * version.
    */
   setCluster(clusterId: ClusterId, level: number): void;
-  /** Was a replica of another cluster found where the peer should be, and not yet the peer? Absent: never. */
+  /**
+   * True if a replica of another cluster was found at the peer's address, and the peer has not been found since. If
+   * absent, always false.
+   */
   isReplaced?(id: ReplicaId): boolean;
-  /** Why peers do not listen to this replica; empty: they do. Absent: they always do. */
+  /** Why peers ignore this replica, or '' if they do not. If absent, they never do. */
   whyMuted?(): string;
 }
 
 /** What a transport reports to the replica. */
 export interface TransportHandler {
   /**
-   * Takes a frame and returns how many messages were in it. Throws KvdError(KVD_BAD_FRAME) if the bytes are
-   * no frame; then the connection is closed.
+   * Handles a frame and returns the number of messages in it. Throws KvdError(KVD_BAD_FRAME) if the bytes are not a
+   * valid frame; the connection is then closed.
    */
   onPeerFrame(from: Identity, bytes: Uint8Array): number;
   /**
-   * `clusterId` is the cluster that the peer knows; empty: none yet. `level` is the level of the log that it
-   * understands.
+   * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `level` is the highest cluster version
+   * that it supports.
    */
   onPeerConnected(from: Identity, address: string, clusterId: ClusterId, level: number): void;
   onPeerDisconnected(from: Identity): void;
-  /** Does this replica lead, with a quorum that answers? */
+  /** Does this replica lead, with a responsive quorum? */
   isLeading(): boolean;
   /**
-   * Two processes ran on copies of the peer's directory, and one is left. It lacks what the other has promised, so
-   * its directory counts as lost. (S5)
+   * A duplicate incarnation is gone: two processes ran on copies of the peer's directory, and one is left. It lacks
+   * what the other has promised, so its directory is considered lost. (S5)
    */
   onTwinGone(from: Identity): void;
 }
 
-/** Records what happens, for people and for the simulator. It never influences anything. */
+/** Records events, for operators and for the simulator. It never influences behavior. */
 export interface Trace {
   event(
     level: 'debug' | 'info' | 'warn' | 'error',
@@ -358,23 +368,23 @@ export interface Trace {
 }
 
 /**
- * Records the steps of the replica's work, for those who watch it. It has the time, which a replica has not. It
- * never influences anything.
+ * Records the steps of the replica's work for observers. Unlike the replica, it has a clock. It never influences
+ * behavior.
  */
 export interface Recorder {
-  /** Is anybody watching? If not, step() gets only elections, which are rare. */
+  /** True while there is an observer. Otherwise step() receives only elections, which are rare. */
   readonly isOn: boolean;
-  /** May the steps of the next request be told? Asked once for each request while isOn. */
+  /** Sampling: should the steps of the next request be recorded? Called once for each request while isOn. */
   wantsRequest(): boolean;
   step(step: Step): void;
   /**
-   * Notes that a slot has reached this stage. It is called for every slot at all times, so it has to be cheap.
+   * Records that a slot has reached this stage. It is called for every slot at all times, so it must be cheap.
    *
-   * @param revision that of the state, once the slot is applied
-   * @param atMs when it was, if that is not now
+   * @param revision the state's revision, once the slot is applied
+   * @param atMs the time of the event, if that is not now
    */
   mark(stage: SlotStage, slot: Slot, revision?: Revision, atMs?: number): void;
-  /** Notes the votes, besides its own, that this replica had counted when the slot was chosen. */
+  /** Records the votes, besides its own, that this replica had counted when the slot was chosen. */
   decided(slot: Slot, votes: readonly ReplicaId[]): void;
   nowMs(): number;
 }

@@ -1,12 +1,12 @@
 /**
- * A replica: its parts, and what its owner calls. Each input goes to the parts that it concerns; then the loop
- * (loop.ts) goes round until nothing more can be done at once.
+ * A replica: wires up its components and implements the methods that its owner calls. Each input goes to the components
+ * that it concerns; then the main loop (loop.ts) runs until no more progress is possible without waiting.
  *
- * The same class runs in kvd, on LevelDB and ws, and in the simulator, on virtual disks and a virtual
- * network. It has no clock, no timer, no randomness and no promise of its own; what takes time completes
- * through ports.
+ * The same class runs in kvd, on LevelDB and ws, and in the simulator, on virtual disks and a virtual network. It has
+ * no clock, timer, randomness or promise of its own; slow work completes through ports.
  *
- * Each part gets this object, and says which of it it uses (ground.ts). The simulator replaces some of their methods to plant bugs.
+ * Each component receives this object, and declares which parts of it it uses (ground.ts). The simulator replaces some
+ * of their methods to plant bugs.
  */
 import {
   type ClusterId,
@@ -66,18 +66,18 @@ import { WatchRights } from './watches/watch-rights.js';
 import { decodePeerFrame, type PeerMessage } from './wire/peer-codec.js';
 
 const IS_STOPPING: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'the replica is stopping' };
-/** Ticks after the last request in which something may still be done, such as a flush or a late answer. */
-const QUIET_TICKS = 20;
 /**
- * Two ticks may come together only if an election time-out has at least this many ticks and four heartbeats.
+ * The number of ticks after the last request in which work may still be pending, such as a flush or a late response.
  */
+const QUIET_TICKS = 20;
+/** Two ticks may be coalesced only if an election timeout spans at least this many ticks and four heartbeats. */
 const QUIET_ELECTION_TICKS = 8;
-/** After stop() was called, the next leader may still answer requests for this long. */
+/** The grace period after stop(), in which the next leader may still respond to requests. */
 const LAST_ANSWERS_MS = 1_000;
-/** Watches stay without a leader for at least this long, and for at least this many election time-outs. */
+/** Without a leader, watches stay open for at least this long, and for at least this many election timeouts. */
 const LEADERLESS_MS_MIN = 10_000;
 const LEADERLESS_ELECTIONS = 5;
-/** The messages of replicas when nothing else happens. */
+/** The messages that replicas exchange when the cluster is idle. */
 const ROUTINE: ReadonlySet<PeerMessage['type']> = new Set([
   'heartbeat',
   'heartbeat-answer',
@@ -118,7 +118,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   logReadFrom = (): Slot => Number.POSITIVE_INFINITY;
   stopped = false;
   private stopping: (() => void) | null = null;
-  /** Ticks until stop() gives up the requests that are not answered. */
+  /** Ticks until stop() fails the requests that are still unanswered. */
   private lastTicks = 0;
   private readonly mayBeQuiet: boolean;
   /** Ticks since the last request or message that was not routine. */
@@ -191,9 +191,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     });
   }
 
-  /**
-   * Called once, before any input. Tells the owner what the replica knows, and goes on from where it stopped.
-   */
+  /** Called once, before any input. Reports what the replica knows to the owner, and resumes from where it stopped. */
   start(): void {
     this.keeper.finishInstall(this.ports.log.recovered);
     this.notices.lookAtConfiguration();
@@ -209,7 +207,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     return Math.max(1, Math.round(ms / this.options.tickMs));
   }
 
-  /** The slots that the log on disk holds, and knows to be chosen. */
+  /** The range of slots that the log on disk holds and records as chosen. */
   get heldSlots(): { readonly cutThrough: Slot; readonly chosenThrough: Slot } {
     const { cutThrough, chosenThrough, hasFailed } = this.driver;
     return { cutThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
@@ -326,8 +324,8 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
   }
 
   onTwinGone(from: Identity): void {
-    // Claims a marker higher than any that the process can have written, so that its directory counts as
-    // rolled back. The peer hears of it with its next message.
+    // Pretend to have seen a marker higher than any that the process can have written, so that its directory counts as
+    // rolled back. The peer is notified in response to its next message.
     this.node.step({ type: 'marker-heard', from, marker: Number.MAX_SAFE_INTEGER });
   }
 
@@ -335,7 +333,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     if (this.stopped || !this.neighbours.onDisconnected(from)) return;
     this.notices.updatePeers();
     this.notices.changed();
-    // Another process with the same number may still be connected.
+    // Another process with the same id may still be connected.
     if (this.neighbours.has(from.replicaId)) return;
     if (this.node.leader === from.replicaId)
       this.steps.because(`the connection to replica ${from.replicaId}, which led, ended`);
@@ -374,7 +372,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     return this.traffic.send(to, { type: 'owner-message', topic, body });
   }
 
-  // The end
+  // Shutdown
 
   stop(done: () => void): void {
     if (this.stopping || this.stopped) return;
@@ -388,7 +386,7 @@ export class Replica implements ReplicaApi, TransportHandler, Parts {
     this.loop.drain();
   }
 
-  /** Ends the stop once everything is answered and flushed. */
+  /** Completes the shutdown once all requests are answered and everything is flushed. */
   finishStop(): void {
     if (!this.stopping || this.stopped || this.keeper.applier.isFlushing) return;
     if (this.requests.unanswered > 0 && this.lastTicks > 0) return;

@@ -1,13 +1,13 @@
 /**
- * Kills roles and builds them again: one at a time for chaos, all of them after the log failed. A role comes
- * back as at the start of a process: the log, and for a learner the state, is read from disk.
+ * Kills and rebuilds Paxos roles: individually for chaos testing, and all together after a log failure. A role is
+ * restored as at process startup: the log, and for a learner the state, is read from disk.
  */
 import type { PaxosRole } from './api.js';
 import type { Parts } from './parts.js';
 import type { Loop } from './loop.js';
 
 export class Roles {
-  /** The killed roles that are being built again. */
+  /** The killed roles that are being rebuilt. */
   private readonly restoring = new Set<PaxosRole>();
 
   constructor(private readonly replica: Parts & { readonly loop: Loop }) {}
@@ -32,7 +32,7 @@ export class Roles {
         this.restoring.delete(role);
         loop.onLogFailure(error);
       }
-      // Unless recoverLog() has built the learner meanwhile: its state must not be opened again under it.
+      // Unless recoverLog() has rebuilt the learner in the meantime: its state must not be reopened while in use.
       else if (role === 'learner' && this.replica.down.has(role))
         keeper.restoreLearner(
           () => ports.log.recovered,
@@ -43,12 +43,12 @@ export class Roles {
   }
 
   /**
-   * Builds all roles from one reading of the log, as at the start of a process. Roles that chaos had killed
-   * live again.
+   * Rebuilds all roles from a single read of the log, as at process startup. Roles that chaos testing had killed are
+   * restored too.
    *
-   * Rule: a role that was built after the log failed, and before this reading, is replaced too.
-   * Why: it may have voted after the reading. The new acceptor would not know of that vote, and its next
-   *   promise would leave it out. (S1, S3)
+   * Rule: a role that was built after the log failed, and before this read, is replaced too.
+   * Why: it may have voted after the read. The new acceptor would not know of that vote, and its next promise would
+   *   omit it. (S1, S3)
    */
   recoverLog(done: (error: Error | null) => void): void {
     const { driver, keeper, node, tracer } = this.replica;

@@ -1,11 +1,11 @@
-/** What this replica can serve at the moment, and why not. */
+/** Determines which requests this replica can currently serve, and the reason if it cannot. */
 import type { Slot } from '@kvd/paxos';
 import type { Ground } from './ground.js';
 import type { StateKeeper } from './state/state-keeper.js';
 
-/** A replica that lacks more slots than this does not keep up: a leader proposes at most alpha slots ahead. */
+/** A replica that lags by more slots than this is not keeping up: a leader proposes at most alpha slots ahead. */
 const FAR_BEHIND_SLOTS = 1_024;
-/** It keeps up again when it lacks no more than this. */
+/** It counts as keeping up again when it lags by no more than this. */
 const NEAR_SLOTS = 512;
 
 /** Why a replica serves nothing, or not from its state. */
@@ -23,7 +23,10 @@ export class Serving {
     this.wasFarBehind = this.isFarBehind;
   }
 
-  /** Does the state lack so much that nobody should wait for it? True until a leader has told how far it is. */
+  /**
+   * True if the state lags so far that no response should wait for it. Also true until a leader has reported its
+   * progress.
+   */
   get isFarBehind(): boolean {
     const { node, identity } = this.replica;
     if (node.leader === identity.replicaId) return false;
@@ -32,49 +35,49 @@ export class Serving {
     return this.behind(chosenThrough) > (this.wasFarBehind ? NEAR_SLOTS : FAR_BEHIND_SLOTS);
   }
 
-  /** How many slots the state lacks of these. */
+  /** The number of slots by which the state lags behind this one. */
   behind(slot: Slot): number {
     return Math.max(0, slot - this.replica.ports.state.appliedThrough);
   }
 
-  /** Why the replica answers nothing; null: it does answer. */
+  /** Why the replica serves no requests, or null if it does. */
   get refusal(): ServingRefusal | null {
     const { trouble } = this.replica.keeper;
     return trouble === '' ? null : { code: 'KVD_STATE_DIVERGED', message: trouble };
   }
 
   /**
-   * Why this replica answers no reads from its state, not even old ones, and takes no watches; null: it does.
+   * Why this replica serves no reads from its state, not even stale ones, and accepts no watches; null if it does.
    *
-   * Rule: who gets answers without waiting for this state (see isApplied) cannot read or watch here.
-   * Why it matters: a watch could begin below a compaction that was just answered.
+   * Rule: a client that gets responses without waiting for this state (see isApplied) cannot read or watch here.
+   * Why it matters: a watch could start below a compaction that was just acknowledged.
    */
   get staleRefusal(): ServingRefusal | null {
     if (this.replica.options.witness) return unavailable('a witness keeps no state');
-    // It may never learn one, for instance a founder that was removed while it was away.
+    // It may never learn one, for instance if it is a founding member that was removed while offline.
     if (!this.replica.node.history.founded) return unavailable('this replica knows no cluster yet');
     const isDown = this.replica.down.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
   }
 
   /**
-   * True if an answer that depends on the slot need not wait any more. A replica that joins, or comes back after
-   * a while, is so far behind that nobody should wait for it.
+   * True if a response that depends on the slot need not wait any longer. A replica that is joining, or returning after
+   * a long absence, is so far behind that no response should wait for it.
    */
   isApplied(slot: Slot): boolean {
     const behind = this.behind(slot);
     return behind === 0 || behind > FAR_BEHIND_SLOTS || this.isUnreadable;
   }
 
-  /** True if nobody can read the state of this replica, not even an old one. */
+  /** True if this replica's state cannot be read at all, not even by stale reads. */
   private get isUnreadable(): boolean {
     const { options, keeper, down } = this.replica;
     return (options.witness ?? false) || keeper.trouble !== '' || down.has('learner');
   }
 
   /**
-   * Can the missing part of the state only come from a peer, because it is cut from the log? A witness has no
-   * state.
+   * True if the missing part of the state can only come from a peer, because it was truncated from the log. A witness
+   * has no state.
    */
   get isStateBehindLog(): boolean {
     const { options, ports, driver } = this.replica;

@@ -88,23 +88,23 @@ function whyLearner({ node, identity, options }: Parts): string {
   return named.promoteTo === undefined ? '' : `it will be a ${named.promoteTo} when it has caught up`;
 }
 
-/** Can a linearizable request be answered, here or by the leader? */
+/** Can a linearizable request be served, here or by the leader? */
 function isReady(replica: Parts, leader: number): boolean {
   if (replica.stopped || replica.keeper.trouble !== '' || leader === 0) return false;
-  // The replica could pass requests on. But if it counted as ready without a vote, a rollout would stop the next
-  // replica, and the majority would be lost.
+  // The replica could forward requests. But if it counted as ready while unable to vote, a rolling restart would stop
+  // the next replica, and the majority would be lost.
   if (!replica.driver.takesWrites || replica.node.rolledBack) return false;
   if (replica.ports.transport.whyMuted?.()) return false;
   if (replica.serving.isStateBehindLog) return false;
-  // Before this replica knows slot 1, the leader may be alone in knowing it.
+  // Until this replica knows slot 1, the leader may be the only one that does.
   if (!replica.node.history.founded) return false;
   if (leader === replica.identity.replicaId) return replica.node.isEstablished;
   return replica.neighbours.has(leader);
 }
 
 /**
- * Why nobody should stop the next replica yet, as a rollout does when this one is ready. A learner that was never to vote,
- * or is to vote for the first time, is not missed.
+ * Why the next replica should not be stopped yet, as a rolling restart does once this one is ready. A learner that is
+ * never to vote, or has yet to vote for the first time, does not hold that up.
  */
 function whyCatchingUp({ serving, node, identity, ports }: Parts): string {
   const { history, leader } = node;

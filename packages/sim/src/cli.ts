@@ -1,4 +1,4 @@
-/** The program that bin/kvd-sim starts, and the only place that sets the exit status. */
+/** The entry point that bin/kvd-sim runs, and the only place that sets the exit status. */
 import { main } from './command/main.js';
 
 process.stdout.on('error', () => process.exit(0));

@@ -1,17 +1,18 @@
 /**
- * @kvd/sim: a deterministic simulator of whole clusters. It is private; tests, the playground and bin/kvd-sim use it.
+ * @kvd/sim: deterministic simulation testing of whole clusters. The package is private; tests, the playground and
+ *   bin/kvd-sim use it.
  *
- * - command/: the command kvd-sim, which runs seeds, shows progress and shrinks failures
- * - plan/: what a seed decides, as data, and how it is drawn
- * - scenarios/: plans for one situation each, and what must come of it
- * - run/: one run: its world, clock, random numbers and journal
- * - machine/: a machine with a disk and a process of the product
+ * - command/: the kvd-sim command, which runs seeds, shows progress and shrinks failures
+ * - plan/: the plan that a seed determines, as data, and its random generation
+ * - scenarios/: plans for specific situations, with their expected outcomes
+ * - run/: a single run: its world, virtual clock, random number generator and journal
+ * - machine/: a simulated machine with a disk and a kvd process
  * - network/: connections between replicas, and from clients to replicas
- * - workload/: clients, watchers, lock holders, and the operator of the cluster
- * - faults/: injects the faults of a plan, within what the cluster survives
- * - judges/: the rules that every run has to keep
- * - reference/: a plain model of the data, which the judges compare with
- * - bugs/: bugs that are planted to test the judges
+ * - workload/: clients, watchers, lock holders, and the cluster's operator
+ * - faults/: fault injection, within the limits that the cluster tolerates
+ * - judges/: the invariant checkers, which every run must satisfy
+ * - reference/: a simple reference model of the data, which the checkers compare against
+ * - bugs/: planted bugs, which test the checkers
  */
 export { withRules } from './bugs/broken-cores.js';
 export { type Bug, wrap } from './bugs/bug.js';

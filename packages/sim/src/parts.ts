@@ -1,27 +1,27 @@
-/** The parts of a replica that a test may replace, to plant a bug. By default none is. */
+/** Hooks with which a test overrides components of a replica, to plant a bug. By default nothing is overridden. */
 import type { Identity } from '@kvd/paxos';
 import type { LogStore, Replica, ReplicaPorts } from '@kvd/replica';
 import type { KvState } from '@kvd/store';
 
-/** The process that a part belongs to. */
+/** The process that an overridden component belongs to. */
 export interface PartOwner {
   readonly id: number;
   readonly identity: Identity;
-  /** Runs it later, unless the process has ended by then. */
+  /** Runs the callback after a delay, unless the process has ended by then. */
   after(delayMs: number, run: () => void): void;
   now(): number;
 }
 
 export interface Parts {
-  /** Makes the core of every replica. */
+  /** Creates the Paxos core of every replica. */
   readonly core?: NonNullable<ReplicaPorts['core']>;
-  /** Changes methods of the log. */
+  /** Patches methods of the log. */
   log?(log: LogStore, owner: PartOwner): void;
-  /** Changes methods of the state. The judges see what it does then. */
+  /** Patches methods of the state machine. The invariant checkers observe the patched behavior. */
   state?(state: KvState, owner: PartOwner): void;
-  /** Called when the replica is made, before it starts. */
+  /** Called after the replica is created, before it starts. */
   replica?(replica: Replica, owner: PartOwner): void;
-  /** Called after the run, to undo changes of shared things. */
+  /** Called after the run, to undo changes to shared objects. */
   restore?(): void;
 }
 

@@ -1,7 +1,7 @@
 /**
- * A client's connection to one replica: sends the hello, requests and watches, and receives responses and
- * events. What is sent in one turn of the event loop leaves as one ws message. It never reconnects or sends
- * anything twice; @kvd/client does.
+ * A client's connection to one replica: sends the hello, requests and watches, and receives responses and events.
+ * Everything sent in one turn of the event loop is coalesced into one WebSocket message. It never reconnects or
+ * retransmits; @kvd/client does that.
  */
 import type { IncomingMessage } from 'node:http';
 import { connect } from 'node:net';
@@ -37,31 +37,31 @@ import { FrameCoalescer } from './frame-coalescer.js';
 import { asBytes, clientOptions, CLOSE, dialWebSocket } from './ws-conventions.js';
 
 export interface ClientSocketOptions {
-  /** Id of the cluster that the replica must belong to. Default, and empty: any. */
+  /** The id of the cluster that the replica must belong to. If absent or empty, any cluster is accepted. */
   readonly clusterId?: string;
   /** Name of this client in the replica's logs. */
   readonly name: string;
-  /** The token to show; absent, or empty: none. */
+  /** The token to authenticate with. If absent or empty, none is sent. */
   readonly token?: string;
-  /** Time from dialling to the welcome, in ms. It begins when the address is known. */
+  /** The timeout from dialing to the welcome, in ms. It starts once the address is resolved. */
   readonly handshakeTimeoutMs: number;
-  /** Connects by TLS. Default: plainly. */
+  /** Connects over TLS. Default: plaintext. */
   readonly tls?: TlsDialler;
   /** Path of a Unix socket or a named pipe to connect to. The address is then only a name for messages. */
   readonly pipe?: string;
 }
 
 /**
- * onWelcome() is called when the handshake is done, and again whenever the leader or the members change. Messages to a
- * closed watch may still come until the replica has heard of it.
+ * onWelcome() is called when the handshake completes, and again whenever the leader or the members change. Messages for
+ * a closed watch may still arrive until the replica has learned that it is closed.
  */
 export interface ClientSocketEvents extends ServerFrameHandler {
-  /** The replica says that it is receiving a long message. */
+  /** The replica signals that it is receiving a large message. */
   onMoving(): void;
   /**
-   * Called once, and nothing after it: the connection could not be made, or has ended. Never called before
-   * the constructor has returned, or after close(). The code is KVD_UNAVAILABLE, KVD_PROTOCOL_VERSION,
-   * KVD_WRONG_CLUSTER, KVD_OVERLOADED, KVD_BAD_REQUEST, KVD_BAD_FRAME or KVD_UNAUTHENTICATED.
+   * Called once, as the last event: the connection could not be established, or has closed. Never called before the
+   * constructor has returned, or after close(). The code is KVD_UNAVAILABLE, KVD_PROTOCOL_VERSION, KVD_WRONG_CLUSTER,
+   * KVD_OVERLOADED, KVD_BAD_REQUEST, KVD_BAD_FRAME or KVD_UNAUTHENTICATED.
    */
   onClosed(error: KvdError): void;
 }
@@ -76,7 +76,7 @@ const LIVENESS: LivenessLimits = {
 const REFUSAL_BYTES_MAX = 16 * 1024;
 /** How long close() waits for the replica's close frame. */
 const GOODBYE_MS = 250;
-/** An address without a name to look up. */
+/** An address that needs no DNS lookup. */
 const NO_NAME = '127.0.0.1:1';
 
 export class ClientSocket implements ServerFrameHandler {
@@ -84,13 +84,13 @@ export class ClientSocket implements ServerFrameHandler {
   private readonly liveness = new LivenessCheck(LIVENESS);
   private readonly deadline: DialDeadline;
   private readonly ws: WebSocket | null;
-  /** Resolves when the connection has ended and no socket and no timer of it is left. */
+  /** Resolves when the connection has closed and none of its sockets or timers remain. */
   readonly gone: Promise<void>;
   private checked: CheckedConnection | null = null;
   private welcomed = false;
   private closed = false;
 
-  /** Connects at once. `address` is HOST:PORT. */
+  /** Connects immediately. `address` is HOST:PORT. */
   constructor(
     private readonly address: string,
     private readonly options: ClientSocketOptions,
@@ -107,12 +107,12 @@ export class ClientSocket implements ServerFrameHandler {
     });
   }
 
-  /** Is the replica's name still being looked up? */
+  /** True while the replica's host name is being resolved. */
   get isLookingUp(): boolean {
     return this.deadline.isLookingUp;
   }
 
-  /** Has part of a long message come in, or part of one gone out, since the last call? */
+  /** True if part of a large message has been received or sent since the last call. */
   isMoving(): boolean {
     return this.checked?.isMoving() ?? false;
   }
@@ -123,16 +123,16 @@ export class ClientSocket implements ServerFrameHandler {
   }
 
   /**
-   * Sends a request. Before the welcome and after the end it is dropped. `requestId` is from 1 on, chosen by
-   * the caller, and not in use.
+   * Sends a request. It is dropped before the welcome and after the connection has closed. The caller chooses
+   * `requestId`, which must be at least 1 and not in use.
    */
   send(requestId: number, request: Request): void {
     if (this.welcomed && !this.closed) this.coalescer.push(encodeRequest(requestId, request));
   }
 
   /**
-   * Opens a watch. Before the welcome and after the end it is dropped. `watchId` is from 1 on, chosen by the
-   * caller, and not in use.
+   * Opens a watch. It is dropped before the welcome and after the connection has closed. The caller chooses `watchId`,
+   * which must be at least 1 and not in use.
    */
   watch(watchId: number, request: WatchRequest): void {
     if (this.welcomed && !this.closed) this.coalescer.push(encodeWatch(watchId, request));
@@ -142,7 +142,7 @@ export class ClientSocket implements ServerFrameHandler {
     if (this.welcomed && !this.closed) this.coalescer.push(encodeUnwatch(watchId));
   }
 
-  /** Sends what waits and ends the connection. No event follows. */
+  /** Flushes buffered messages and closes the connection. No event follows. */
   close(): void {
     if (this.closed) return;
     this.coalescer.flush();
@@ -216,7 +216,7 @@ export class ClientSocket implements ServerFrameHandler {
     }
   }
 
-  // What the replica sends
+  // Messages from the replica
 
   onWelcome(welcome: Welcome): void {
     if (this.closed) return;
@@ -259,7 +259,10 @@ export class ClientSocket implements ServerFrameHandler {
   }
 }
 
-/** Reads what kvd says when it refuses a connection. Null: the answer is not from kvd, or says nothing. */
+/**
+ * Reads the error with which kvd refused a connection. Returns null if the response is not from kvd, or contains no
+ * error.
+ */
 async function refusalIn(response: IncomingMessage): Promise<ErrorJson | null> {
   let body = '';
   try {

@@ -1,6 +1,6 @@
 /**
- * TLS for whoever connects to replicas: reads certificates, and makes the options of each new connection.
- * Files are read again for each connection, so that a program need not restart when they are renewed.
+ * Client-side TLS for connections to replicas: reads certificates, and builds the options for each new connection.
+ * Files are reread for each connection, so that a program need not restart when certificates are rotated.
  */
 import { reasonOf } from '@kvd/protocol';
 import { X509Certificate } from 'node:crypto';
@@ -15,9 +15,9 @@ import {
 
 /** Each certificate and key is PEM (text or bytes), or the path of a file that holds it. */
 export interface TlsOptions {
-  /** The CA whose certificates replicas must show. Default: those that Node.js trusts. */
+  /** The CA that must have issued the replicas' certificates. Default: the CAs that Node.js trusts. */
   readonly ca?: string | Uint8Array;
-  /** The certificate to show to replicas, with its key. Default: none. */
+  /** The client certificate to present to replicas, with its key. Default: none. */
   readonly cert?: string | Uint8Array;
   readonly key?: string | Uint8Array;
   /** The name that the replicas' certificates must have. Default: the host of each address. */
@@ -30,7 +30,9 @@ export type TlsDialler = () => ConnectionOptions;
 type Part = 'ca' | 'cert' | 'key';
 const PARTS: readonly Part[] = ['ca', 'cert', 'key'];
 
-/** @throws Error when a file cannot be read, or is no certificate or key. The message begins with its option. */
+/**
+ * @throws Error when a file cannot be read, or is not a certificate or key. The message begins with the option's name.
+ */
 export function tlsDialler(options: TlsOptions): TlsDialler {
   const { serverName } = options;
   if ((options.cert === undefined) !== (options.key === undefined))
@@ -47,12 +49,12 @@ export function tlsDialler(options: TlsOptions): TlsDialler {
         pems = now;
       }
     } catch {
-      // The files are being replaced. The last good ones still count.
+      // The files are being replaced. Keep using the last good ones.
     }
     return {
       secureContext,
       ...(serverName !== undefined && {
-        // An IP address is no name that TLS could ask for.
+        // SNI cannot carry an IP address.
         servername: isIP(serverName) === 0 ? serverName : '',
         checkServerIdentity: (_host, certificate) => checkServerIdentity(serverName, certificate),
       }),

@@ -1,28 +1,27 @@
 /**
- * Looks up the name in HOST:PORT for a new connection, and ends the attempt when the other end takes too
- * long. The name is looked up for each connection, because its address may change. While the name service is
- * slow or broken, the last known address is used. Time spent on the look-up does not count against the other
- * end.
+ * DNS resolution and the connect timeout for new connections to HOST:PORT. The name is resolved for each connection,
+ * because its address may change. While DNS is slow or failing, the last known address is used. Time spent on the
+ * lookup does not count toward the connect timeout.
  */
 import { lookup, type LookupAddress, type LookupOptions } from 'node:dns';
 import { isIP, type LookupFunction } from 'node:net';
 
 /**
- * A resolver that has lost its first name server answers after 5 s, and asks for several names if there are
- * search domains.
+ * A resolver that has lost its first name server responds after 5 s, and queries several names if there are search
+ * domains.
  */
 const LOOKUP_MS_MAX = 30_000;
 /** After this time the last known addresses are used. */
 const PATIENCE_MS = 500;
 const NAMES_MAX = 1_000;
-/** Deno 2.3 refuses a request with the `lookup` option. So Deno looks up names by itself. */
+/** Deno 2.3 rejects a request with the `lookup` option, so Deno is left to resolve names itself. */
 const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
 
 type Answer = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void;
 
 class Names {
   private readonly known = new Map<string, readonly LookupAddress[]>();
-  /** Callers that wait for a look-up under way. A slow service is asked once. */
+  /** The callers that wait for a lookup in flight, so that a slow resolver is queried only once. */
   private readonly waiting = new Map<string, Answer[]>();
 
   lookup(name: string, options: LookupOptions, onAnswer: Answer): void {
@@ -59,17 +58,17 @@ class Names {
 /** Shared by all connections of the process, which dial the same few names. */
 const names = new Names();
 
-/** Ends an attempt to connect when the other end takes too long. */
+/** Aborts a connection attempt when the other end takes too long. */
 export class DialDeadline {
-  /** Is the name still being looked up? */
+  /** True while the host name is being resolved. */
   isLookingUp: boolean;
   private readonly answerMs: number;
   private readonly onLate: (reason: string) => void;
   private timer: NodeJS.Timeout;
 
   /**
-   * `answerMs` counts from when the address is known. `onLate` is called at most once, and not after clear();
-   * its `reason` is to follow the address in a message.
+   * `answerMs` counts from when the address is resolved. `onLate` is called at most once, and not after clear(); its
+   * `reason` is worded to follow the address in a message.
    */
   constructor(address: string, answerMs: number, onLate: (reason: string) => void) {
     this.answerMs = answerMs;

@@ -1,9 +1,9 @@
 /**
- * Joins everything that is sent in one turn of the event loop into one ws message, because a connection costs
- * time per message, not per byte. The order is kept. Nothing waits beyond the turn.
+ * Coalesces everything that is sent in one turn of the event loop into one WebSocket message, because a connection's
+ * cost is per message, not per byte. Order is preserved, and nothing is delayed beyond the turn.
  *
- * It sends by setImmediate, after all sockets with something to read were served. Sending by microtask, after
- * each socket, makes eight times as many messages under load, and is not faster for a single request.
+ * It sends from setImmediate, after all readable sockets have been served. Sending from a microtask, after each socket,
+ * produces eight times as many messages under load, and is no faster for a single request.
  */
 
 /** Larger pieces are sent alone: copying them costs more than a message of their own. */
@@ -19,7 +19,7 @@ export class FrameCoalescer {
     private readonly sendFrame: (frame: Uint8Array) => void,
   ) {}
 
-  /** Bytes that wait for the end of the turn. */
+  /** The bytes buffered until the end of the turn. */
   get pendingBytes(): number {
     return this.bytes;
   }
@@ -39,7 +39,7 @@ export class FrameCoalescer {
     setImmediate(this.endTurn);
   }
 
-  /** Sends what waits at once. */
+  /** Sends the buffered bytes immediately. */
   flush(): void {
     if (this.bytes === 0) return;
     const frame = this.join();
@@ -47,7 +47,7 @@ export class FrameCoalescer {
     this.sendFrame(frame);
   }
 
-  /** Drops what waits. */
+  /** Drops the buffered bytes. */
   clear(): void {
     this.chunks = [];
     this.bytes = 0;

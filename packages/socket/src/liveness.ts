@@ -1,19 +1,19 @@
 /**
- * Finds connections that are dead without having been closed: the other end vanished, stopped in the middle
- * of a message, or does not read. One timer serves all connections of an owner.
+ * Keepalive: detects connections that are dead without having been closed, because the other end vanished, stopped in
+ * the middle of a message, or does not read. One timer serves all connections of an owner.
  *
- * It counts ticks, not time, so that after a pause of this process the others are not taken for dead.
+ * It counts ticks rather than time, so that a pause of this process does not make the others appear dead.
  *
- * A message is a single ws frame (maxFragments: 1), and no pong can be sent within a frame. So an end that
- * stops in the middle of a message is silent, too. A long message over a slow line is not: as long as it
- * arrives at SLOWEST_BYTES_PER_S, the connection is alive. The sender's ping would wait behind that message,
- * so the receiver sends pongs unasked (RFC 6455, 5.5.3).
+ * A message is a single WebSocket frame (maxFragments: 1), and no pong can be sent within a frame. So an end that stops
+ * in the middle of a message is silent too. A large message on a slow network link is not: as long as it arrives at
+ * SLOWEST_BYTES_PER_S, the connection is alive. The sender's ping would be queued behind that message, so the receiver
+ * sends unsolicited pongs (RFC 6455, 5.5.3).
  */
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { WebSocket } from 'ws';
 
-/** An unfinished message that arrives more slowly is no sign of life. */
+/** A partial message that arrives more slowly than this does not count as a sign of life. */
 const SLOWEST_BYTES_PER_S = 4 * 1024;
 
 export interface LivenessLimits {
@@ -24,7 +24,8 @@ export interface LivenessLimits {
   /** A connection that is silent for this long is dead. */
   readonly silentMaxMs: number;
   /**
-   * Bytes of unfinished messages over all connections. Above this the connections with the largest are cut.
+   * The limit on the bytes of partial messages across all connections. Above it, the connections with the largest ones
+   * are closed.
    */
   readonly unfinishedBytesMax: number;
 }
@@ -39,7 +40,7 @@ export class LivenessCheck {
   }
 
   /**
-   * Begins to check a connection. `onDead` is called at most once, with the reason; the owner then ends the
+   * Starts checking a connection. `onDead` is called at most once, with the reason; the owner then closes the
    * connection.
    */
   add(ws: WebSocket, socket: Duplex, onDead: (reason: string) => void): CheckedConnection {
@@ -102,13 +103,13 @@ export class CheckedConnection {
     return this.socket === null ? 0 : this.socket.bytesRead - this.readAtSign;
   }
 
-  /** To be called for every received message. Pings and pongs are noticed without it. */
+  /** Must be called for every received message. Pings and pongs are detected automatically. */
   heard(): void {
     this.signOfLife = true;
     this.readAtSign = this.socket?.bytesRead ?? 0;
   }
 
-  /** Has part of a long message come in, or part of one gone out, since the last call? */
+  /** True if part of a large message has been received or sent since the last call. */
   isMoving(): boolean {
     const { readBytes, leftBytes, hadWaiting } = this.asked;
     const { bytesRead = 0, writableLength = 0 } = this.socket ?? {};
@@ -116,7 +117,7 @@ export class CheckedConnection {
     return (this.unfinishedBytes > 0 && bytesRead > readBytes) || (hadWaiting && this.leftBytes > leftBytes);
   }
 
-  /** Ends the checks, as when the connection has ended. */
+  /** Stops the checks, for instance when the connection has closed. */
   remove(): void {
     this.all.delete(this);
   }
@@ -151,10 +152,7 @@ export class CheckedConnection {
     return this.readAtTick - before;
   }
 
-  /**
-   * While the connection is paused nothing is read from it. That it takes what is written to it is its sign
-   * of life.
-   */
+  /** Nothing is read from a paused connection. Its sign of life is that it consumes what is written to it. */
   private writes(): boolean {
     if (this.socket === null) return true;
     const before = this.leftAtTick;

@@ -1,11 +1,11 @@
 /**
- * A clock for time that another machine counts, too, as the cluster does for leases and sessions. It returns
- * whole ms since some moment, goes on while this machine sleeps, and does not change when the wall clock is
- * set.
+ * A monotonic clock for durations that another machine also measures, as the cluster does for leases and sessions. It
+ * returns integer ms since an arbitrary origin, keeps running while this machine sleeps, and is not affected when the
+ * wall clock is set.
  *
- * performance.now() does all of that on macOS and Windows. On Linux it stops during sleep. os.uptime() does
- * not, but reads a file. So it is asked at most once a second, and whenever the wall clock has moved against
- * the monotonic one, as it does in every sleep.
+ * performance.now() does all of that on macOS and Windows. On Linux it stops during sleep. os.uptime() does not, but
+ * reads a file. So it is called at most once a second, and whenever the wall clock has moved relative to the monotonic
+ * clock, as it does in every sleep.
  */
 import os from 'node:os';
 
@@ -26,18 +26,18 @@ const SOURCES: ClockSources = {
 const LOOK_EVERY_MS = 1_000;
 /** The two clocks differ by less than this unless there was a sleep or the wall clock was set. */
 const WALL_DRIFT_MS = 50;
-/** Without /proc, uptime is known in whole seconds. A smaller difference is not a sleep. */
+/** Without /proc, uptime has a resolution of one second. A smaller difference is not a sleep. */
 const SLEEP_MS_MIN = 1_100;
 
 export class SteadyClock {
   private sleptMs = 0;
   private lookedMs = Number.NEGATIVE_INFINITY;
   private wallAheadMs = 0;
-  /** By how much uptime was ahead of the monotonic clock at the start; null when it is of no use. */
+  /** The offset of uptime from the monotonic clock at startup, or null if uptime is not used. */
   private readonly uptimeAheadMs: number | null;
 
   constructor(private readonly sources = SOURCES) {
-    // look() reads these two in the opposite order. So a pause of this process between the two is never taken
+    // checkForSleep() reads these two in the opposite order, so a pause of this process between them is never mistaken
     // for sleep.
     const nowMs = sources.monotonicMs();
     const uptimeMs = this.uptime();

@@ -31,7 +31,7 @@ export const CLOSE = {
 
 export type CloseCode = (typeof CLOSE)[keyof typeof CLOSE];
 
-/** Highest length of the reason in a close frame. */
+/** The maximum length of the reason in a close frame. */
 const REASON_BYTES_MAX = 123;
 /** How long to wait for the other end's close frame. */
 const CLOSE_TIMEOUT_MS = 2_000;
@@ -55,7 +55,10 @@ export function clientOptions(
   };
 }
 
-/** Connects to `path` at HOST:PORT, by TLS unless `tls` is null. @throws Error when the address is not valid */
+/**
+ * Connects to `path` at HOST:PORT, over TLS unless `tls` is null.
+ * @throws Error when the address is not valid
+ */
 export function dialWebSocket(
   address: string,
   path: string,
@@ -63,7 +66,7 @@ export function dialWebSocket(
   tls: ConnectionOptions | null,
 ): WebSocket {
   if (tls === null) return new WebSocket(`ws://${address}${path}`, options);
-  // ws hands these on to tls.connect(). Its own types of them are wrong.
+  // ws passes these on to tls.connect(). Its own types for them are wrong.
   const ofTls: object = tls;
   return new WebSocket(`wss://${address}${path}`, { ...options, ...ofTls });
 }
@@ -78,13 +81,13 @@ export function closeReason(text: string): string {
     .replace(/\uFFFD+$/, '');
 }
 
-/** ws returns fragments or an ArrayBuffer only where it was asked to, which we never do. */
+/** ws returns fragments or an ArrayBuffer only if configured to, which we never do. */
 export function asBytes(data: Buffer | ArrayBuffer | Buffer[]): Uint8Array {
   if (Buffer.isBuffer(data)) return data;
   return Array.isArray(data) ? Buffer.concat(data) : new Uint8Array(data);
 }
 
-/** Answers an upgrade request with status 503 and ends its connection. */
+/** Responds to an upgrade request with status 503 and closes its connection. */
 export function refuseUpgrade(socket: Duplex, reason: string): void {
   // The HTTP server no longer handles errors of a socket that it has handed over.
   socket.on('error', () => socket.destroy());
@@ -101,7 +104,7 @@ export function remoteAddressOf({ socket }: IncomingMessage): string {
 }
 
 /**
- * The error by which a received message is refused.
+ * The error with which a received message is rejected.
  * @throws the same error if it is a fault of this process
  */
 export function asRefusal(error: unknown): KvdError {

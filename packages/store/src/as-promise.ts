@@ -2,7 +2,7 @@ import type { Done } from '@kvd/replica';
 import type { OrderedStore, StoreOp } from './database/ordered-store.js';
 import { damaged } from './errors.js';
 
-/** Turns an operation that ends with a callback into a promise. */
+/** Wraps a callback-style operation in a promise. */
 export function asPromise<T>(start: (done: Done<T>) => void): Promise<T> {
   return new Promise((resolve, reject) => {
     start((error, result) => (error === null ? resolve(result) : reject(error)));
@@ -18,7 +18,10 @@ export async function writeAll(store: OrderedStore, ops: readonly StoreOp[]): Pr
   if (ops.length > 0) await asPromise<void>((done) => store.batch(ops, done));
 }
 
-/** What `load` finds in the store. A store that cannot be loaded is closed. @throws StoreError */
+/**
+ * Returns what `load` reads from the store. Closes the store if loading fails.
+ * @throws StoreError
+ */
 export async function loadFrom<T>(
   store: OrderedStore,
   load: (store: OrderedStore, done: Done<T | null>) => void,

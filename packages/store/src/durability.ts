@@ -1,12 +1,13 @@
 /**
- * What makes a write durable on this operating system and JavaScript runtime (docs/INSTALL.md, "Platforms and
- * runtimes"). Linux with Node.js needs no extra calls; every other combination pays for an explicit flush.
+ * How to make a write durable (fsync, O_DSYNC, F_FULLFSYNC) on this operating system and JavaScript runtime
+ * (docs/INSTALL.md, "Platforms and runtimes"). Linux with Node.js needs no extra calls; every other combination needs
+ * an explicit flush.
  */
 import { closeSync, fdatasync, openSync } from 'node:fs';
 
 export interface Runtime {
   readonly platform: NodeJS.Platform;
-  /** As `process.versions`. Deno and Bun claim a version of Node.js, and add their own. */
+  /** Same as `process.versions`. Deno and Bun report a Node.js version in addition to their own. */
   readonly versions: Readonly<Record<string, string | undefined>>;
 }
 
@@ -18,7 +19,7 @@ export interface Durability {
   readonly isDsyncEnough: boolean;
   /** True if LevelDB's own sync is durable. On macOS it is fsync(2), which does not flush the drive's cache. */
   readonly isLevelDbSyncEnough: boolean;
-  /** Why even `flush` may not be durable here; null: it is. */
+  /** Why even `flush` may not be durable on this platform; null if it is durable. */
   readonly warning: string | null;
   /** Syncs a file and flushes the drive's cache. On macOS, Node.js does this with F_FULLFSYNC. */
   readonly flush: (fd: number, done: (error: Error | null) => void) => void;
@@ -40,10 +41,10 @@ export function durabilityOf({ platform, versions }: Runtime): Durability {
 export const DURABILITY = durabilityOf(process);
 
 /**
- * Completes LevelDB's syncs where they stop at the drive's cache.
+ * Flushes the drive's cache after LevelDB's syncs, on platforms where those do not.
  *
- * Why safe: F_FULLFSYNC makes everything durable that was fsynced on the same device before it (fcntl(2)). So one
- *   flush of the database's directory covers its log files, tables and MANIFEST, whatever their names are by now.
+ * Why safe: F_FULLFSYNC makes everything durable that was fsynced on the same device before it (fcntl(2)). So one flush
+ *   of the database's directory covers its log files, tables and MANIFEST, whatever their current names are.
  */
 export class DriveFlusher {
   private fd: number | null = null;
@@ -53,12 +54,12 @@ export class DriveFlusher {
     private readonly durability: Durability,
   ) {}
 
-  /** Resolves when `synced` has, and what LevelDB has synced is durable. */
+  /** Resolves once `synced` has resolved and the data that LevelDB synced is durable. */
   after(synced: Promise<void>): Promise<void> {
     return this.durability.isLevelDbSyncEnough ? synced : synced.then(() => this.flush());
   }
 
-  /** No flush may be in progress. The next one opens the directory again. */
+  /** Must not be called while a flush is in progress. The next flush reopens the directory. */
   close(): void {
     if (this.fd !== null) closeSync(this.fd);
     this.fd = null;

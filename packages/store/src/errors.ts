@@ -1,10 +1,16 @@
-/** StoreError: the disk fails. DirectoryError: a data directory must not be used. And those of backups and archives. */
+/**
+ * The errors of this package: StoreError (disk failure), DirectoryError (a data directory must not be used),
+ * BackupError and ArchiveError.
+ */
 import { KvdError } from '@kvd/protocol';
 
 /**
- * `damaged`: the bytes read are not those written. `no-space`: the write may succeed once there is room,
- * quota or a file descriptor. `away`: the disk answers nothing, as one that is not connected. `locked`: another
- * process has it open. `closed`: used after close, or during a reload. `io`: any other failure of the disk.
+ * - `damaged`: the bytes read differ from those written.
+ * - `no-space`: the write may succeed once disk space, quota or a file descriptor is available.
+ * - `away`: the disk is unreachable, for example because it is disconnected.
+ * - `locked`: another process has the database open.
+ * - `closed`: the store was used after close, or during a reload.
+ * - `io`: any other disk failure.
  */
 export type StoreErrorKind = 'damaged' | 'no-space' | 'away' | 'io' | 'locked' | 'closed';
 
@@ -19,11 +25,14 @@ export class StoreError extends KvdError {
 }
 
 /**
- * `foreign`: it belongs to another replica or cluster. `locked`: another process has it open.
- * `founding-differs`: the founding members given are not those written in it. `founding-missing`: it is new,
- * and no founding members were given. `newer-format`: a later version of kvd wrote it. `older-format`: a
- * version before the first release wrote it. `removed`: its replica was removed from the cluster. `io`: the
- * file system refused.
+ * - `foreign`: the directory belongs to another replica or cluster.
+ * - `locked`: another process has it open.
+ * - `founding-differs`: the given founding members differ from those recorded in it.
+ * - `founding-missing`: it is new, and no founding members were given.
+ * - `newer-format`: a later version of kvd wrote it.
+ * - `older-format`: a version before the first release wrote it.
+ * - `removed`: its replica was removed from the cluster.
+ * - `io`: a file system operation failed.
  */
 export type DirectoryErrorKind =
   | 'foreign'
@@ -35,7 +44,7 @@ export type DirectoryErrorKind =
   | 'removed'
   | 'io';
 
-/** An error whose kind tells callers what to do about it. */
+/** An error with a `kind` that callers use to decide how to handle it. */
 class ErrorOfKind<Kind extends string> extends Error {
   constructor(
     readonly kind: Kind,
@@ -57,13 +66,13 @@ export function damaged(message: string): StoreError {
 const NO_SPACE = /ENOSPC|EDQUOT|EMFILE|ENFILE|no space left|quota exceeded|too many open files/i;
 
 /**
- * What file systems say whose disk is behind a network or a cable that is cut; and a pipe in the place of a file, as which
- * tests have a disk that waits.
+ * Errors that file systems report when the network or cable to the disk is disconnected. Also matches the error for a
+ * pipe in place of a file, which tests use to simulate a hanging disk.
  */
 const AWAY =
   /ESPIPE|ESTALE|ETIMEDOUT|ENOTCONN|ENXIO|ENODEV|EHOSTDOWN|EREMOTEIO|system error -116|stale file handle|connection timed out|not connected|no such device|host is down|remote i\/o/i;
 
-/** Turns any error into a StoreError of the fitting kind. */
+/** Converts any error to a StoreError of the matching kind. */
 export function asStoreError(error: unknown): StoreError {
   if (error instanceof StoreError) return error;
   const text = messageOf(error);
@@ -88,9 +97,11 @@ function codeOf(error: unknown): string {
 }
 
 /**
- * `damaged`: not what was written, or cut short. `no-backup`: not a backup. `newer-format`: a later version
- * of kvd wrote it. `not-empty`: the target directory is not empty. `bad-request`: such a cluster is not
- * possible.
+ * - `damaged`: the backup is corrupt or truncated.
+ * - `no-backup`: the input is not a backup.
+ * - `newer-format`: a later version of kvd wrote it.
+ * - `not-empty`: the target directory is not empty.
+ * - `bad-request`: the requested cluster configuration is invalid.
  */
 type BackupErrorKind = 'damaged' | 'no-backup' | 'newer-format' | 'not-empty' | 'bad-request';
 
@@ -100,10 +111,15 @@ export class BackupError extends ErrorOfKind<BackupErrorKind> {
 }
 
 /**
- * `damaged`: a file is not what was written. `no-archive`: the folder is not an archive. `newer-format`: a later version
- * of kvd wrote it. `locked`: another process writes to it. `other-cluster`: it is of another cluster. `out-of-range`:
- * the archive does not have this moment. `ambiguous`: it has several that may be meant. `differs`: the log makes another
- * state here than it made on the replicas. `apply-failed`: an entry before this moment cannot be applied.
+ * - `damaged`: a file is corrupt.
+ * - `no-archive`: the directory is not an archive.
+ * - `newer-format`: a later version of kvd wrote it.
+ * - `locked`: another process is writing to it.
+ * - `other-cluster`: it belongs to another cluster.
+ * - `out-of-range`: the archive does not cover the recovery target.
+ * - `ambiguous`: several points in the archive match the recovery target.
+ * - `differs`: replaying the log produces a different state than it did on the replicas.
+ * - `apply-failed`: an entry before the recovery target cannot be applied.
  */
 type ArchiveErrorKind =
   | 'damaged'

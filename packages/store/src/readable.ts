@@ -1,17 +1,17 @@
 /**
- * Reads files on a disk that may be unable to read some sectors. Such a read is tried again; if it still
- * fails, that is damage. LevelDB cannot do this: it maps its tables into memory, and a page that cannot be
- * read ends the process.
+ * Reads files from a disk that may have bad sectors. A read that fails with an I/O error is retried; if it keeps
+ * failing, the file counts as damaged. LevelDB cannot do this: it memory-maps its tables, so an unreadable page kills
+ * the process.
  */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { damaged } from './errors.js';
 
 /**
- * What file systems report for sectors, or structures of their own, that they cannot read (EIO, EBADMSG,
- * EUCLEAN). Errors about limits, rights or room (EMFILE, EACCES, ENOSPC) say nothing about the data.
+ * Errors that file systems report for unreadable sectors or metadata (EIO, EBADMSG, EUCLEAN). Errors about limits,
+ * permissions or space (EMFILE, EACCES, ENOSPC) do not indicate damaged data.
  */
 const UNREADABLE = /\bEIO\b|\bEBADMSG\b|unknown system error -(74|117)\b|input\/output error/i;
-/** Pauses before the second and the third attempt. */
+/** Delays before the second and the third attempt. */
 const PAUSES_MS = [100, 900];
 const PIECE_BYTES = 1024 * 1024;
 
@@ -20,8 +20,8 @@ export function isUnreadable(error: unknown): boolean {
 }
 
 /**
- * Calls `read`, and calls it again a few times while the disk cannot read.
- * @throws StoreError damaged: all attempts failed. Other errors of `read` are thrown at once.
+ * Calls `read`, and retries a few times if it fails with an I/O error.
+ * @throws StoreError damaged: all attempts failed. Other errors from `read` are thrown immediately.
  */
 export function steadily<T>(name: string, read: () => T): T {
   for (const pauseMs of PAUSES_MS) {
@@ -49,7 +49,7 @@ export function readBytes(name: string, path: string): Buffer {
   );
 }
 
-/** @throws as readBytes */
+/** @throws the same errors as readBytes */
 export function readText(name: string, path: string, encoding: 'utf8' | 'latin1' = 'utf8'): string {
   return readBytes(name, path).toString(encoding);
 }
@@ -66,13 +66,16 @@ export function withFile<T>(path: string, flags: string, task: (file: number) =>
 /** Fills `buffer` from `position` on, or to the end of the file. Returns the number of bytes read. */
 export function readFully(file: number, buffer: Buffer, position: number): number {
   let length = 0;
-  // A read that meets an unreadable page returns only the bytes before it.
+  // A read that hits an unreadable page returns only the bytes before it.
   for (let read = 1; read > 0 && length < buffer.length; length += read)
     read = readSync(file, buffer, length, buffer.length - length, position + length);
   return length;
 }
 
-/** Reads a file to its end and drops the content. @throws StoreError damaged: the disk cannot read it */
+/**
+ * Reads a file to its end and discards the content.
+ * @throws StoreError damaged: the disk cannot read it
+ */
 export function checkReadable(name: string, path: string): void {
   const file = steadily(name, () => openSync(path, 'r'));
   const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);

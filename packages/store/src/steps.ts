@@ -1,7 +1,7 @@
 /**
- * Work that waits for a database, written from top to bottom. It reads as with async and await: `yield*` waits, and a
- * failure is thrown. But it goes on within the callback that it waited for, so the simulator decides when, as for every
- * other callback. With promises the runtime would.
+ * Generator-based coroutines for code that waits for a database. They read like async/await: `yield*` waits, and a
+ * failure is thrown. But a coroutine resumes inside the callback that it waited for, so the simulator controls the
+ * scheduling, as it does for every other callback. With promises, the runtime would control it.
  */
 import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
@@ -15,14 +15,14 @@ import {
 import type { SerialQueue } from './database/serial-queue.js';
 import { asStoreError } from './errors.js';
 
-/** Work that ends with a T. It begins when it is run. */
+/** A coroutine that returns a T. It starts when it is run. */
 export type Steps<T = void> = Generator<(done: Done<unknown>) => void, T, unknown>;
 
 type Deferring = Pick<OrderedStore, 'defer'>;
 
 /**
- * Runs the steps. `done` is never called before this has returned. With an error it gets no result, and the error is a
- * KvdError: those of other kinds count as failures of the disk.
+ * Runs the coroutine. `done` is never called before this function has returned. On failure it receives no result, and
+ * the error is a KvdError: other kinds of errors are treated as disk failures.
  */
 export function run<T>(store: Deferring, steps: Steps<T>, done: Done<T>): void {
   let hasReturned = false;
@@ -44,7 +44,7 @@ export function run<T>(store: Deferring, steps: Steps<T>, done: Done<T>): void {
   hasReturned = true;
 }
 
-/** Runs the steps once all earlier ones of the queue have ended. */
+/** Runs the coroutine once all earlier ones in the queue have finished. */
 export function runInTurn<T>(queue: SerialQueue, store: Deferring, steps: Steps<T>, done: Done<T>): void {
   queue.run((release) =>
     run(store, steps, (error, result) => {
@@ -54,17 +54,17 @@ export function runInTurn<T>(queue: SerialQueue, store: Deferring, steps: Steps<
   );
 }
 
-/** Waits for an operation that ends with a callback. */
+/** Waits for a callback-style operation. */
 export function* wait<T = void>(start: (done: Done<T>) => void): Steps<T> {
   return (yield start) as T;
 }
 
-/** The same, but returns the error of the operation, or null. */
+/** Like `wait()`, but returns the operation's error, or null. */
 export function failureOf(start: (done: Done<void>) => void): Steps<Error | null> {
   return wait((done) => start((error) => done(null, error)));
 }
 
-/** Lets others have a turn. */
+/** Yields, so that other tasks can run. */
 export function later(store: Deferring): Steps {
   return wait((done) => store.defer(() => done(null, undefined)));
 }
@@ -85,7 +85,7 @@ export function eachPair(reader: RangeReader, visit: (pair: Pair) => void): Step
   return wait((done) => forEachPair(reader, visit, done));
 }
 
-/** Closes the readers when the steps end, however they do. */
+/** Closes the readers when the coroutine finishes, whether it succeeds or fails. */
 export function* closing<T>(readers: readonly { close(): void }[], steps: Steps<T>): Steps<T> {
   try {
     return yield* steps;

@@ -1,8 +1,8 @@
-/** Writes files and folders so that they survive a power cut. */
+/** Writes and fsyncs files and directories, so that they survive a power failure. */
 import { fsyncSync, writeFileSync } from 'node:fs';
 import { withFile } from './readable.js';
 
-/** A new file is found again only once its folder is synced, too. */
+/** A new file is durable only once its directory has been synced too. */
 export function writeSynced(path: string, bytes: Buffer): void {
   withFile(path, 'w', (file) => {
     writeFileSync(file, bytes);
@@ -11,8 +11,9 @@ export function writeSynced(path: string, bytes: Buffer): void {
 }
 
 /**
- * Windows cannot sync a directory, so no replica runs there. Archives and scratch databases do without: their files
- * are synced before they get their names, and a part that an archive lacks is fetched again or reported as a gap.
+ * Windows cannot sync a directory, so replicas do not run there. Archives and scratch databases work without it: their
+ * files are synced before they are renamed, and a segment that is missing from an archive is fetched again or reported
+ * as a gap.
  */
 export const CAN_SYNC_DIRECTORIES = process.platform !== 'win32';
 

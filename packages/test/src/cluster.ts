@@ -1,4 +1,4 @@
-/** Starts the replicas of a test cluster, waits until they answer, and makes them fail on demand. */
+/** Starts the replicas of a test cluster, waits until they are ready, and injects faults on demand. */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
 import { checkNoOptions, checkOptionNames, whyNoReplicaOn } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -16,9 +16,9 @@ import { fileURLToPath } from 'node:url';
 export interface ClusterOptions {
   /** Number of replicas, 1 to 9. Default: 1. */
   readonly replicas?: number;
-  /** More options for every kvd. */
+  /** Additional command-line flags for every kvd process. */
   readonly flags?: readonly string[];
-  /** Time until the cluster has to answer. Default: 30,000. */
+  /** How long to wait for the cluster to become ready, in ms. Default: 30,000. */
   readonly timeoutMs?: number;
 }
 
@@ -28,12 +28,12 @@ const HOST = '127.0.0.1';
 const REPLICAS_MAX = 9;
 const TIMEOUT_MS = 30_000;
 const POLL_MS = 10;
-/** How often a start is tried: another program may take a port after it was found free. */
+/** The maximum number of start attempts: another process may take a port after it was found free. */
 const STARTS_MAX = 5;
-/** A single replica waits for nobody before it leads. */
+/** A short election timeout: a single replica need not wait for any other before it becomes leader. */
 const FAST = ['--election-timeout-ms', '40'];
 
-/** Starts a cluster. It is gone without a trace after stop(), and when the process ends. */
+/** Starts a cluster. Its processes and data are removed on stop(), and when this process exits. */
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
   checkOptionNames('startCluster', options, ['replicas', 'flags', 'timeoutMs']);
   const unsupported = whyNoReplicaOn(process.platform);
@@ -58,7 +58,7 @@ export class TestCluster {
   readonly #replicas: readonly Replica[];
   /** The connections between replicas: `1-2` is the one from the first replica to the second. */
   readonly #wires: ReadonlyMap<string, Wire>;
-  /** The data of each replica. A replica whose test was killed removes its own. */
+  /** The data directory of each replica. If the test process is killed, each replica removes its own. */
   readonly #directories: readonly string[];
 
   private constructor(
@@ -98,7 +98,7 @@ export class TestCluster {
     return this.#replicas.map(({ port }) => `${HOST}:${port}`);
   }
 
-  /** Where the first replica speaks HTTP. */
+  /** The HTTP URL of the first replica. */
   get url(): string {
     return `http://${this.endpoints[0]}`;
   }
@@ -123,15 +123,14 @@ export class TestCluster {
     return connect({ endpoints: this.endpoints, ...options });
   }
 
-  /** The replica that leads now. Waits until there is one. */
+  /** Returns the id of the current leader, waiting until there is one. */
   async leader(): Promise<number> {
     checkNoOptions('leader', arguments[0]);
     let leader = 0;
     await this.#until(TIMEOUT_MS, 'a leader', async () => {
       const running = this.#replicas.filter(({ isRunning }) => isRunning);
       const all = await Promise.all(running.map(({ port }) => ask(port, '/v1/status')));
-      // A replica that was cut off may believe for a moment that it still leads. The others know of a higher
-      // ballot.
+      // A partitioned replica may briefly still consider itself the leader. The others report a higher ballot.
       const roundOf = (status: Status | null): number => Number.parseInt(String(status?.['ballot']), 10) || 0;
       const highest = Math.max(...all.map(roundOf));
       const found = all.find((status) => status?.['role'] === 'leader' && roundOf(status) === highest);
@@ -141,13 +140,13 @@ export class TestCluster {
     return leader;
   }
 
-  /** Kills a replica as a crash does. Its data stays. */
+  /** Kills a replica to simulate a crash. Its data is kept. */
   async kill(id: number): Promise<void> {
     checkNoOptions('kill', arguments[1]);
     await this.#replica(id).end('SIGKILL');
   }
 
-  /** Starts a replica that was killed, and waits until it answers. */
+  /** Restarts a replica that was killed, and waits until it is ready. */
   async restart(id: number): Promise<void> {
     checkNoOptions('restart', arguments[1]);
     const replica = this.#replica(id);
@@ -159,7 +158,7 @@ export class TestCluster {
     );
   }
 
-  /** Freezes a replica: it is there and does nothing. */
+  /** Suspends a replica's process: it stays alive but does not respond. */
   pause(id: number): void {
     checkNoOptions('pause', arguments[1]);
     this.#replica(id).signal('SIGSTOP');
@@ -170,7 +169,7 @@ export class TestCluster {
     this.#replica(id).signal('SIGCONT');
   }
 
-  /** Cuts these replicas off from the others. Clients still reach all of them. */
+  /** Partitions these replicas from the others. Clients can still reach all of them. */
   partition(...ids: readonly number[]): void {
     checkNoOptions('partition', ids.at(-1));
     for (const id of ids) this.#replica(id);
@@ -186,7 +185,7 @@ export class TestCluster {
     for (const wire of this.#wires.values()) wire.isCut = false;
   }
 
-  /** Ends all replicas and removes their data. */
+  /** Stops all replicas and removes their data. */
   async stop(): Promise<void> {
     checkNoOptions('stop', arguments[0]);
     await Promise.all(this.#replicas.map((replica) => replica.end('SIGKILL')));
@@ -221,7 +220,7 @@ async function isReady(port: number): Promise<boolean> {
   return (await ask(port, '/readyz')) !== null;
 }
 
-/** Null: it did not answer with 200. `fetch` would take longer to load than to ask. */
+/** Resolves with null unless the response has status 200. Loading `fetch` would take longer than the request. */
 function ask(port: number, target: string): Promise<Status | null> {
   return new Promise((resolve) => {
     const request = get({ host: HOST, port, path: target, agent: false, timeout: 1_000 }, (response) => {
@@ -236,7 +235,7 @@ function ask(port: number, target: string): Promise<Status | null> {
   });
 }
 
-/** Ports that nobody listens on now. */
+/** Returns ports that are currently free. */
 async function freePorts(count: number): Promise<number[]> {
   const servers = Array.from({ length: count }, () => createServer());
   const ports = await Promise.all(
@@ -255,7 +254,7 @@ async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-/** One kvd process of a test cluster. It ends with the test's process, however that ends. */
+/** One kvd process of a test cluster. It exits with the test process, however that ends. */
 const PROGRAM = fileURLToPath(new URL('../../../bin/kvd', import.meta.url));
 /** What kvd exits with when its port is taken. */
 const PORT_TAKEN = 5;
@@ -276,7 +275,7 @@ class Replica {
     return this.#child !== null && this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** False until the replica takes connections. Asking it earlier would slow down its start. */
+  /** False until the replica accepts connections. Polling it earlier would slow down its startup. */
   get listens(): boolean {
     return this.#listens;
   }
@@ -320,7 +319,7 @@ class Replica {
     const ended = once(child, 'exit');
     child.ref();
     child.kill(name);
-    // A paused process gets SIGTERM only when it goes on.
+    // A paused process receives SIGTERM only when it is resumed.
     if (name === 'SIGTERM') child.kill('SIGCONT');
     await ended;
   }

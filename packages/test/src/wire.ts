@@ -1,4 +1,6 @@
-/** Carries the connections from one replica to another, until it is cut. */
+/**
+ * A TCP proxy that carries the connections from one replica to another, and can be cut to simulate a network partition.
+ */
 import { connect, createServer, type Server, type Socket } from 'node:net';
 
 const HOST = '127.0.0.1';
@@ -13,7 +15,7 @@ export class Wire {
     server.on('connection', (from) => this.#carry(from, toPort));
   }
 
-  /** Listens on a port of its own, and passes connections on to `toPort`. */
+  /** Listens on its own port, and forwards connections to `toPort`. */
   static async to(toPort: number): Promise<Wire> {
     const server = createServer();
     await new Promise<void>((resolve, reject) => {

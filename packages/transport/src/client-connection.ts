@@ -1,11 +1,11 @@
 /**
- * One client's connection, at the replica's end. Receives the hello, requests and watches, sends responses
- * and events, and bounds all of it. It is the ReplySink of its requests and the WatchSink of its watches.
+ * The replica's end of one client connection. It receives the hello, requests and watches, sends responses and events,
+ * and enforces limits on all of them. It is the ReplySink of its requests and the WatchSink of its watches.
  *
- * A client that asks faster than it reads reaches these bounds one after the other. Above `bufferedSoftBytes`
- * of unread answers nothing more is read from it. Above `bufferedHardBytes` its reads are answered with
- * KVD_OVERLOADED; results of mutations are small and always sent. Above twice `bufferedHardBytes`, or when it
- * reads nothing for a while, it is cut. Events of watches stop long before, because their sender looks at
+ * Backpressure: a client that sends requests faster than it reads responses reaches these limits in turn. Above
+ * `bufferedSoftBytes` of unread responses, nothing more is read from it. Above `bufferedHardBytes`, its reads fail with
+ * KVD_OVERLOADED; results of mutations are small and always sent. Above twice `bufferedHardBytes`, or when it reads
+ * nothing for a while, it is disconnected. Watch events stop long before that, because their sender checks
  * bufferedBytes.
  */
 import type { Duplex } from 'node:stream';
@@ -43,22 +43,24 @@ import {
   type LivenessCheck,
 } from '@kvd/socket';
 
-/** Refusals for lack of rights, which are logged. */
+/** Authentication and authorization failures, which are logged. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set(['KVD_UNAUTHENTICATED', 'KVD_FORBIDDEN']);
 
 const MIB = 1024 * 1024;
 
 export const DEFAULT_CLIENT_LISTENER_LIMITS = {
-  /** Connections at once. One more is refused with HTTP status 503. */
+  /** The maximum number of concurrent connections. Further ones are refused with HTTP status 503. */
   connectionsMax: 10_000,
-  /** Time from the upgrade to the hello. */
+  /** The timeout from the upgrade to the hello. */
   handshakeMs: 5_000,
-  /** Unanswered requests of a connection, and their bytes. One more is answered with KVD_OVERLOADED. */
+  /**
+   * The limits on a connection's unanswered requests, and on their bytes. Further requests fail with KVD_OVERLOADED.
+   */
   requestsMax: 16_384,
   requestBytesMax: 64 * MIB,
-  /** Watches of a connection. One more is ended with KVD_OVERLOADED. */
+  /** The maximum number of watches per connection. Further ones are ended with KVD_OVERLOADED. */
   watchesMax: WATCHES_PER_CONNECTION_MAX,
-  /** Bytes of unanswered requests over all connections. */
+  /** The limit on the bytes of unanswered requests across all connections. */
   allRequestBytesMax: 256 * MIB,
   bufferedSoftBytes: 4 * MIB,
   bufferedHardBytes: 64 * MIB,
@@ -82,13 +84,13 @@ export interface ClientSink extends ReplySink, WatchSink {
 /** Receives the requests and watches of all clients. */
 export interface ClientRequestHandler {
   /**
-   * To be answered once by sink.reply(). Byte arrays are views on the received message: copy what is kept for
-   * long.
+   * Must be answered exactly once with sink.reply(). Byte arrays are views on the received message: copy whatever is
+   * kept for long.
    */
   onRequest(sink: ClientSink, requestId: number, request: Request): void;
   /**
-   * To be served by sink.tell() until the watch has ended or is closed. Its id is unique among the open
-   * watches of the sink. Byte arrays are views on the received message.
+   * Must be served with sink.tell() until the watch has ended or is closed. Its id is unique among the open watches of
+   * the sink. Byte arrays are views on the received message.
    */
   onWatch(sink: ClientSink, watchId: number, request: WatchRequest): void;
   /** The client has closed the watch. Nothing more is to be sent to it. */
@@ -102,9 +104,9 @@ export interface ClientConnectionHost {
   readonly limits: ClientListenerLimits;
   readonly liveness: LivenessCheck;
   readonly handler: ClientRequestHandler;
-  /** What the replica currently knows of itself and the cluster. */
+  /** The replica's current view of itself and the cluster. */
   welcome(): Welcome;
-  /** Reserves room for this many bytes of requests. False when all connections together hold too many. */
+  /** Reserves capacity for this many bytes of requests. Returns false if all connections together hold too many. */
   admit(bytes: number): boolean;
   release(bytes: number): void;
   /** The connection has ended. */
@@ -114,9 +116,9 @@ export interface ClientConnectionHost {
 }
 
 export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandler {
-  /** The client's name from its hello; empty before. */
+  /** The client's name from its hello; empty until then. */
   name = '';
-  /** 'doomed': the connection is cut at the end of this turn. */
+  /** 'doomed' means that the connection is terminated at the end of this event loop turn. */
   private phase: 'handshake' | 'open' | 'doomed' | 'closed' = 'handshake';
   private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
   private readonly checked: CheckedConnection;
@@ -131,7 +133,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     private readonly ws: WebSocket,
     socket: Duplex,
     readonly remoteAddress: string,
-    /** The token that it has shown. */
+    /** The token that the client presented. */
     readonly token: TokenId,
   ) {
     this.checked = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
@@ -151,12 +153,12 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     return this.watches.size;
   }
 
-  /** Bytes of answers and events that the client has not read yet. */
+  /** The bytes of responses and events that the client has not read yet. */
   get bufferedBytes(): number {
     return this.ws.bufferedAmount + this.coalescer.pendingBytes;
   }
 
-  /** Answers a request. Only the first answer is sent, and none once the connection has ended. */
+  /** Responds to a request. Only the first response is sent, and none once the connection has ended. */
   reply(requestId: number, response: Response): void {
     const bytes = this.unanswered.get(requestId);
     if (bytes === undefined) return;
@@ -239,11 +241,11 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
 
   onUnwatch(watchId: number): void {
     if (!this.takes('an unwatch')) return;
-    // The watch may have ended while the client's message was under way.
+    // The watch may have ended while the client's message was in flight.
     if (this.watches.delete(watchId)) this.listener.handler.onUnwatch(this, watchId);
   }
 
-  /** Tells the client why, with an error code, and ends the connection. */
+  /** Sends the error to the client, and closes the connection. */
   refuse(error: KvdError): void {
     if (this.phase === 'closed') return;
     this.coalescer.push(encodeResponse(0, errorResponse(error.code, error.message)));
@@ -251,7 +253,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.end(closeCodeOf(error), error.message);
   }
 
-  /** Sends what waits and ends the connection. */
+  /** Flushes buffered messages and closes the connection. */
   end(code: CloseCode, reason: string): void {
     if (this.phase === 'closed') return;
     this.coalescer.flush();
@@ -259,7 +261,10 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.closed(reason);
   }
 
-  /** False when the connection is over. @throws KvdError KVD_BAD_FRAME: there was no hello yet */
+  /**
+   * Returns false if the connection has ended.
+   * @throws KvdError KVD_BAD_FRAME: no hello has been received yet
+   */
   private takes(what: string): boolean {
     if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', `${what} before the hello`);
     return this.phase === 'open';
@@ -281,7 +286,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.holdBack();
   }
 
-  /** Admits a request. Returns why it cannot be taken, or null when it was admitted. */
+  /** Admission control: returns why a request cannot be accepted, or null if it was admitted. */
   private overload(bytes: number): string | null {
     const { requestsMax, requestBytesMax } = this.listener.limits;
     if (this.unanswered.size >= requestsMax)
@@ -292,12 +297,12 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     return null;
   }
 
-  /** May anything be sent? A client that reads none of its answers is cut. */
+  /** May anything be sent? A client that reads none of its responses is disconnected. */
   private hasRoom(): boolean {
     if (this.phase !== 'open') return false;
     const buffered = this.bufferedBytes;
     if (buffered <= 2 * this.listener.limits.bufferedHardBytes) return true;
-    // Not at once: the replica is in the middle of answering, and would be told that the client is gone.
+    // Deferred, because the replica is in the middle of responding, and would be notified that the client is gone.
     this.phase = 'doomed';
     setImmediate(() => this.terminate(`${buffered} bytes of answers unread`));
     return false;
@@ -347,14 +352,14 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.closed(reason);
   }
 
-  /** ws ends the connection itself, and tells the client why, when a message is too large or not masked. */
+  /** ws closes the connection itself, and sends the client the reason, when a message is too large or not masked. */
   private broken(reason: string): void {
     if (this.phase === 'closed') return;
     this.listener.logOf('warn', 'client-broken', this, reason);
     this.closed(reason);
   }
 
-  /** Ends the connection for the listener and the replica. The socket may take longer. */
+  /** Ends the connection for the listener and the replica. The socket may take longer to close. */
   private closed(reason: string): void {
     if (this.phase === 'closed') return;
     this.phase = 'closed';

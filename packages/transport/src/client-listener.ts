@@ -1,6 +1,6 @@
 /**
- * Accepts connections of clients (`/client`), and hands their requests and watches to the replica. Bounds all
- * connections together; client-connection.ts bounds each.
+ * Accepts client connections (`/client`), and passes their requests and watches to the replica. It enforces the limits
+ * across all connections; client-connection.ts enforces those of each one.
  */
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
@@ -17,14 +17,14 @@ import {
 } from './client-connection.js';
 import { LogLimiter, RefusalLog } from './log-limits.js';
 
-/** Lines about what one token was refused, in logIntervalMs. */
+/** The maximum number of log lines about one token's refused requests per logIntervalMs. */
 const REFUSAL_LINES_MAX = 10;
 
 export interface ClientListenerOptions {
   readonly handler: ClientRequestHandler;
-  /** Returns what the replica knows of itself and the cluster at the moment. */
+  /** Returns the replica's current view of itself and the cluster. */
   readonly welcome: () => Welcome;
-  /** Returns the token that a client has shown. */
+  /** Returns the token that a client has presented. */
   readonly tokenOf: (request: IncomingMessage) => TokenId;
   readonly trace: Trace;
   readonly limits?: Partial<ClientListenerLimits>;
@@ -92,7 +92,7 @@ export class ClientListener implements ClientConnectionHost {
     });
   }
 
-  /** Tells all clients of a new leader or of changed members. */
+  /** Notifies all clients of a new leader or of changed members. */
   broadcastWelcome(): void {
     const bytes = encodeWelcome(this.welcome());
     for (const connection of this.connections) connection.sendWelcome(bytes);
@@ -118,7 +118,7 @@ export class ClientListener implements ClientConnectionHost {
     };
   }
 
-  /** Sends what waits, closes all connections and accepts no more. */
+  /** Flushes buffered messages, closes all connections and accepts no more. */
   close(): void {
     if (this.closed) return;
     this.closed = true;
@@ -160,7 +160,7 @@ export class ClientListener implements ClientConnectionHost {
       this.options.trace.event(level, event, fields);
       return;
     }
-    // A refused connection comes again from another port, so all of them are limited together.
+    // A refused connection is retried from another port, so all of them are rate-limited together.
     const suppressed = this.logLimiter.pass(event);
     if (suppressed !== null) this.options.trace.event(level, event, { ...fields, suppressed });
   }

@@ -1,4 +1,4 @@
-/** Bounds on what connections write to the log. */
+/** Rate limits for the log lines that connections write. */
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -9,12 +9,12 @@ interface Interval {
   readonly timer: NodeJS.Timeout;
 }
 
-/** Further clients share their lines. */
+/** Clients beyond this number share one allowance of lines. */
 const CLIENTS_MAX = 1_024;
 
 /**
- * Logs what clients were refused. Each client has a few lines in an interval, and none twice. If some were left out,
- * another line at its end says how many.
+ * Logs refused client requests. Each client gets a few lines per interval, without duplicates. If some were suppressed,
+ * another line at the end of the interval gives their number.
  */
 export class RefusalLog {
   readonly #log: (fields: Fields) => void;
@@ -26,7 +26,7 @@ export class RefusalLog {
     this.#intervalMs = intervalMs;
   }
 
-  /** @param what the same for refusals that need only one line */
+  /** @param what a deduplication key: refusals with the same one get only one line */
   note(client: string, linesMax: number, what: string, fields: Fields): void {
     const who = this.#intervals.has(client) || this.#intervals.size < CLIENTS_MAX ? client : '';
     const interval = this.#intervals.get(who);
@@ -63,14 +63,15 @@ export class RefusalLog {
 
 const KEYS_MAX = 256;
 
-/** Keeps repeated lines from filling the log: a refused peer, for instance, dials again and again. */
+/** Keeps repeated lines from filling the log, for instance when a refused peer keeps redialing. */
 export class LogLimiter {
   private readonly lastMs = new Map<string, { atMs: number; suppressed: number }>();
 
   constructor(private readonly intervalMs: number) {}
 
   /**
-   * Returns null when a line with this key is to be left out, else how many were left out since the last one.
+   * Returns null if a line with this key is to be suppressed, and otherwise how many were suppressed since the last
+   * one.
    */
   pass(key: string): number | null {
     const nowMs = performance.now();

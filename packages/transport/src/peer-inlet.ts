@@ -1,7 +1,7 @@
 /**
- * A connection that a peer has made, on which this replica receives. The first message is the peer's hello,
- * which is answered with ours. All later ones go to the mesh. Only urgent messages are sent here, since nothing
- * else is on its way in this direction.
+ * An inbound connection: one that a peer has opened, and on which this replica receives. The first message is the
+ * peer's hello, which is answered with ours. All later ones go to the mesh. Only urgent messages are sent on it, since
+ * nothing else is in flight in that direction.
  */
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -29,44 +29,44 @@ import {
   type Refusal,
 } from './peer-rules.js';
 
-/** What an inlet needs of the mesh it belongs to. */
+/** What an inbound connection needs from the mesh that it belongs to. */
 export interface PeerInletHost extends PeerHost {
-  /** Checks a peer whose hello is valid. Returns why it is refused all the same, or null. */
+  /** Checks a peer whose hello is valid. Returns why it is refused nevertheless, or null. */
   admit(peer: Identity): Refusal | null;
   onProven(socket: Duplex): void;
-  /** A replica of another cluster takes this one for its member. */
+  /** A replica of another cluster has dialed this replica as one of its members. */
   onRival(theirs: PeerSaid): void;
   /** The handshake is done. */
   onEstablished(inlet: PeerInlet, peer: Identity, theirs: PeerSaid): void;
   /** @throws KvdError KVD_BAD_FRAME: the bytes are not valid */
   onFrame(peer: Identity, bytes: Uint8Array): void;
-  /** Called once, also when there was no handshake. */
+  /** Called once, even if there was no handshake. */
   onClosed(inlet: PeerInlet): void;
 }
 
-/** More does not wait for a peer that does not read. */
+/** No more than this is buffered for a peer that does not read. */
 const AHEAD_BYTES_MAX = 1024 * 1024;
-/** A hello has the founding list and little else. Strangers can send no more than that. */
+/** A hello contains the founding list and little else. Unauthenticated peers can send no more than that. */
 const HELLO_BYTES_MAX = FOUNDING_BYTES_MAX + 1024;
-/** A peer's own connection is dead when nothing comes in for this long although something is on its way. */
+/** A peer's own connection is dead when nothing arrives for this long although data is in flight. */
 const DEAD_MS = 1_000;
-/** Time for the answer to a ping. */
+/** The timeout for the response to a ping. */
 const ANSWER_MS = 1_000;
 
 export class PeerInlet {
   /** Null until the handshake is done. */
   peer: Identity | null = null;
-  /** True: everything that comes in is dropped. */
+  /** If true, everything that arrives is dropped. */
   isMuted = false;
   /** The hello of the peer. */
   theirs: PeerSaid | null = null;
   private closing = false;
   private readonly remoteAddress: string;
-  /** The highest level that the peer understands. */
+  /** The highest cluster version that the peer supports. */
   private readonly level: number;
-  /** The id that the peer has dialled; 0: not known. */
+  /** The id that the peer has dialed, or 0 if unknown. */
   private readonly dialled: number;
-  /** When isAlive() last found that more had come in. */
+  /** When isAlive() last found that more data had arrived. */
   private seen: { readonly bytesRead: number | undefined; readonly atMs: number } = { bytesRead: 0, atMs: 0 };
   private readonly checked: CheckedConnection;
   private readonly deadline: NodeJS.Timeout;
@@ -106,8 +106,8 @@ export class PeerInlet {
   }
 
   /**
-   * Has anything come in lately? If not, what the peer sends ahead hides that its own connection is dead. To be
-   * called for each such message.
+   * Has anything arrived recently? If not, the peer's urgent messages would hide that its own connection is dead. Must
+   * be called for each such message.
    */
   isAlive(): boolean {
     const nowMs = performance.now();
@@ -120,7 +120,7 @@ export class PeerInlet {
     return !this.closing && this.ws.readyState === this.ws.OPEN;
   }
 
-  /** Does a process at the other end still use this connection? */
+  /** Pings the other end to check whether a process still uses this connection. */
   answers(): Promise<boolean> {
     return new Promise((resolve) => {
       const asked = String(Math.random());
@@ -140,12 +140,12 @@ export class PeerInlet {
     });
   }
 
-  /** Has part of a long message come in since the last call? */
+  /** True if part of a large message has arrived since the last call. */
   isArriving(): boolean {
     return this.checked.isMoving();
   }
 
-  /** Checks the peer again after the cluster id or its level has changed. */
+  /** Checks the peer again after the cluster id or the cluster version has changed. */
   recheck(): void {
     const refusal = this.theirs === null ? null : checkPeerHello(this.host.hello(), this.theirs, null);
     if (refusal !== null) this.refuse(refusal.code, refusal.reason);
@@ -157,7 +157,7 @@ export class PeerInlet {
     this.ws.close(code, closeReason(reason));
   }
 
-  /** Cuts the connection when more comes in than a hello, before there was one. */
+  /** Terminates the connection if more data than a hello arrives before the handshake. */
   private boundHello(): void {
     let length = 0;
     const onData = (chunk: Buffer): void => {
@@ -187,7 +187,7 @@ export class PeerInlet {
   private onHello(theirs: PeerSaid): void {
     const ours = this.host.hello();
     const peer = { replicaId: theirs.replicaId, incarnation: theirs.incarnation };
-    // Checked in this order because the later refusals tell which cluster this is, and who its members are.
+    // Checked in this order because the later refusals reveal which cluster this is, and who its members are.
     const isForOther = this.dialled !== 0 && this.dialled !== ours.replicaId;
     const refusal =
       checkCertificate(this.host.tls, this.socket, theirs) ??
@@ -199,8 +199,8 @@ export class PeerInlet {
       return;
     }
     if (isForOther) {
-      // The peer reached another replica than it wanted, perhaps itself. It sees that in our hello, and closes.
-      // This connection must not replace the one that it may have already.
+      // The peer reached a different replica than it intended, possibly itself. It sees that in our hello, and closes.
+      // This connection must not replace one that it may already have.
       this.ws.send(encodePeerHello(ours));
       return;
     }

@@ -1,14 +1,14 @@
 /**
- * The connection that this replica has made to one peer, on which it sends. It connects, exchanges hellos,
- * and connects again after a growing, randomised pause. It drops what it cannot send: the protocol copes with
- * lost messages, not with growing queues.
+ * An outbound connection: the one that this replica has opened to a peer, and on which it sends. It connects, exchanges
+ * hellos, and reconnects with exponential backoff and jitter. It drops what it cannot send, because the protocol
+ * tolerates lost messages but not growing queues.
  *
- * There is a connection for each direction. Each replica dials for what it sends, so there are never two
- * connections to choose from. When the network fails in one direction, only that connection is down.
+ * There is one connection for each direction. Each replica dials for what it sends, so there are never two connections
+ * to choose from. When the network fails in one direction, only that connection is down.
  *
- * Over a slow line, megabytes wait in the sockets of both ends, and what is sent next waits behind them for
- * seconds. So the link knows how much has arrived: the peer answers a ping only when it has read all that was
- * sent before. Meanwhile urgent messages go on the connection that the peer has made (PeerMesh.sendAhead).
+ * On a slow network link, megabytes are buffered in the sockets of both ends, and the next message waits behind them
+ * for seconds. So the link tracks how much has arrived: the peer answers a ping only when it has read everything that
+ * was sent before it. Meanwhile urgent messages use the connection that the peer has opened (PeerMesh.sendAhead).
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
@@ -37,7 +37,7 @@ import {
   type PeerTls,
 } from './peer-rules.js';
 
-/** What a link needs of the mesh it belongs to. */
+/** What a link needs from the mesh that it belongs to. */
 export interface PeerLinkHost extends PeerHost {
   readonly random: () => number;
   /**
@@ -46,9 +46,9 @@ export interface PeerLinkHost extends PeerHost {
    * @throws KvdError KVD_BAD_FRAME: the bytes are not valid
    */
   onAhead(peer: PeerSaid, bytes: Uint8Array): void;
-  /** The peer knows two processes that run on copies of this replica's directory. */
+  /** The peer has detected a duplicate incarnation: two processes run on copies of this replica's directory. */
   onTwin(reason: string): void;
-  /** Another replica of this cluster answered than the one that was dialled. */
+  /** A replica of this cluster other than the dialed one has answered. */
   onOther(peer: PeerSaid, address: string): void;
 }
 
@@ -63,7 +63,7 @@ type State =
     }
   | { readonly phase: 'closed' };
 
-/** What is counted for one peer since it was first known, over all its connections. */
+/** The counters for one peer, across all its connections since it was first known. */
 export const NOTHING_COUNTED = {
   /** A frame is one ws message, which holds one or more messages of the protocol. */
   framesSent: 0,
@@ -72,29 +72,29 @@ export const NOTHING_COUNTED = {
   framesReceived: 0,
   messagesReceived: 0,
   bytesReceived: 0,
-  /** Messages that were dropped because the link was down, and because too much was waiting. */
+  /** Messages that were dropped because the link was down, and because its buffer was full. */
   droppedDown: 0,
   droppedFull: 0,
 };
 
 export type PeerCounts = typeof NOTHING_COUNTED;
 
-/** With this much on its way the link is late. At 1 MB a second it takes 65 ms. */
+/** With this much in flight the link is late. At 1 MB per second, that takes 65 ms to send. */
 const LATE_BYTES = 64 * 1024;
 
 export class PeerLink {
   private state: State;
-  /** Bytes sent on this connection: all, those before the last ping, and those that the peer has read. */
+  /** The bytes sent on this connection: in total, before the last ping, and known to be read by the peer. */
   private flow = { sent: 0, pinged: 0, read: 0 };
   private readonly coalescer = new FrameCoalescer(PEER_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
   private failures = 0;
-  /** Too much was waiting. Messages are dropped until half of it has been sent. */
+  /** The buffer has overflowed. Messages are dropped until half of it has been sent. */
   private full = false;
-  /** TLS has just failed, and the peer may not have it yet: dial once without it. */
+  /** TLS has just failed, and the peer may not have it enabled yet: dial once without it. */
   private triesPlain = false;
-  /** Did a replica of another cluster answer last? */
+  /** True if the last answer came from a replica of another cluster. */
   isReplaced = false;
-  /** Which of `places` is dialled. The next one is, when the peer is not there. */
+  /** The index of the address being dialed. It advances to the next one when the peer is not found there. */
   private turn = 0;
 
   constructor(
@@ -111,7 +111,7 @@ export class PeerLink {
     return this.places[this.turn] ?? '';
   }
 
-  /** Where the peer may be now. Returns false if a new link would find it sooner. */
+  /** Updates the peer's possible addresses. Returns false if a new link would find it sooner. */
   looksAt(places: readonly string[]): boolean {
     const turn = places.indexOf(this.address);
     if (this.places.join() !== places.join() && (!this.connected || turn < 0)) return false;
@@ -120,7 +120,7 @@ export class PeerLink {
     return true;
   }
 
-  /** Returns false when the message was dropped, which means that it was certainly not sent. */
+  /** Returns false if the message was dropped, which means that it was definitely not sent. */
   send(bytes: Uint8Array): boolean {
     if (this.state.phase !== 'up') {
       this.counts.droppedDown += 1;
@@ -135,15 +135,13 @@ export class PeerLink {
     return true;
   }
 
-  /**
-   * The peer has just connected to this replica, so it is there: dial at once, without the rest of the pause.
-   */
+  /** The peer has just connected to this replica, so it is up: dial immediately, skipping the rest of the backoff. */
   peerCameIn(peer: Identity, address: string): void {
     const { state } = this;
     const turn = this.places.indexOf(address);
     if (state.phase === 'up') {
-      // The peer has moved, or another process has taken its place at its address. A process with the same id
-      // at another address is a second one, and the link stays.
+      // The peer has moved, or another process has replaced it at its address. A process with the same id at another
+      // address is a second one, and the link is kept.
       const isSame = state.peer.incarnation === peer.incarnation;
       if (isSame === (address === state.peer.address)) return;
       state.ws.terminate();
@@ -157,7 +155,7 @@ export class PeerLink {
     if (state.phase === 'dialling') state.ws.terminate();
   }
 
-  /** Checks the peer again after the cluster id or its level has changed. */
+  /** Checks the peer again after the cluster id or the cluster version has changed. */
   recheck(): void {
     if (this.state.phase !== 'up') return;
     const refusal = checkPeerHello(this.host.hello(), this.state.peer, this.peerId);
@@ -168,7 +166,7 @@ export class PeerLink {
     return this.peer !== null;
   }
 
-  /** What the peer said when the link came up; null while it is down. */
+  /** The peer's handshake from when the link came up, or null while it is down. */
   get peer(): PeerSaid | null {
     return this.state.phase === 'up' ? this.state.peer : null;
   }
@@ -177,7 +175,7 @@ export class PeerLink {
     return this.connected && this.flow.sent - this.flow.read >= LATE_BYTES;
   }
 
-  /** Sends what waits and closes the link for good. */
+  /** Flushes buffered messages and closes the link permanently. */
   close(): void {
     const state = this.state;
     if (state.phase === 'up') this.coalescer.flush();
@@ -239,7 +237,7 @@ export class PeerLink {
     });
     ws.on('error', (error) => {
       if (!this.isCurrent(ws)) return;
-      // whyNoTls() is undefined for failures that have nothing to do with TLS, as when nobody listens.
+      // whyNoTls() is undefined for failures unrelated to TLS, for instance when nothing listens on the port.
       const noTls = whyNoTls(error);
       this.log('warn', 'peer-unreachable', noTls ?? withHint(errorMessage(error)));
       if (noTls !== undefined) this.fallBack(ws, tls);
@@ -253,8 +251,8 @@ export class PeerLink {
   }
 
   /**
-   * TLS failed: the next attempt is without it, if that is allowed. `tls` is null if this attempt was without
-   * it already.
+   * After a TLS failure, makes the next attempt use plaintext, if that is allowed. `tls` is null if this attempt
+   * already used plaintext.
    */
   private fallBack(ws: WebSocket, tls: PeerTls | null): void {
     if (this.isCurrent(ws) && tls?.acceptsPlain) this.triesPlain = true;
@@ -270,7 +268,7 @@ export class PeerLink {
     return { phase: 'waiting', timer: setTimeout(dial, pauseMs) };
   }
 
-  /** The peer's hello comes first, and later only what is urgent. */
+  /** The peer's hello comes first, and after that only urgent messages. */
   private onMessage(ws: WebSocket, socket: Duplex | null, bytes: Uint8Array, level: number): void {
     const state = this.state;
     if (!this.isCurrent(ws)) return;
@@ -293,13 +291,13 @@ export class PeerLink {
       if (refusal.code === CLOSE.notProven) this.fallBack(ws, tls);
       const isOther = refusal.code === CLOSE.wrongIdentity;
       if (isOther) this.host.onOther(peer, this.address);
-      // The first place is where the peer should be. The others are tried without a word.
+      // The peer is expected at the first address. The others are tried without logging.
       this.refuse(ws, refusal.code, refusal.reason, isOther && this.turn > 0);
       return;
     }
     this.leave(state);
-    // Failures are forgotten only after the link has lasted. A peer that closes every connection at once is
-    // dialled with growing pauses, too.
+    // The failure count is reset only after the link has stayed up for a while, so that the backoff also grows for a
+    // peer that closes every connection immediately.
     const stable = setTimeout(() => (this.failures = 0), this.host.limits.stableMs);
     this.state = { phase: 'up', ws, peer, stable };
     this.isReplaced = false;
@@ -389,7 +387,7 @@ export class PeerLink {
   }
 }
 
-/** ws names only the status of a refusal. */
+/** ws reports only the HTTP status of a refusal. */
 function withHint(message: string): string {
   return message.endsWith('response: 400') ? `${message}, as from a port that takes only TLS` : message;
 }

@@ -1,13 +1,13 @@
 /**
- * The network among replicas: a PeerLink to every peer for sending, and a PeerInlet from each for receiving.
- * Tells the replica who connects and what arrives.
+ * The network among replicas: an outbound connection (PeerLink) to every peer for sending, and an inbound connection
+ * from each for receiving. It notifies the replica of new connections and of arriving messages.
  *
- * Replicas that are no peers may connect, too, up to strangersMax: the replica itself judges who is a member,
- * and which of two replicas with the same id is the right one. Of several connections from one incarnation
- * only the newest counts.
+ * Replicas that are not peers may connect too, up to strangersMax: the replica itself decides who is a member, and
+ * which of two replicas with the same id is the right one. Of several connections from one incarnation, only the newest
+ * is used.
  *
- * Messages may be lost, when a link is down or too much is waiting. Those of one connection are never
- * reordered. The mesh does not look into messages.
+ * Messages may be lost when a link is down or its buffer is full. Messages on one connection are never reordered. The
+ * mesh does not inspect messages.
  */
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
@@ -42,20 +42,20 @@ export interface PeerMeshOptions {
   readonly address: string;
   /** Empty before the founding configuration is known. */
   readonly clusterId: ClusterId;
-  /** The founding list, `ID=HOST:PORT,…` sorted by id. Empty: not known. */
+  /** The founding list, `ID=HOST:PORT,…` sorted by id, or '' if unknown. */
   readonly founding: string;
-  /** The highest level that this replica understands. Default: LEVEL. */
+  /** The highest cluster version that this replica supports. Default: LEVEL. */
   readonly level?: number;
   readonly handler: TransportHandler;
   readonly trace: Trace;
   readonly limits?: Partial<PeerLimits>;
-  /** The settings for TLS. Default: none, and connections without TLS. */
+  /** The TLS settings. Default: none, so connections are plaintext. */
   readonly tls?: PeerTls | null;
-  /** Called when the other end of an incoming connection has said which replica it is. */
+  /** Called when the other end of an inbound connection has identified itself as a replica. */
   readonly onProven?: (socket: Duplex) => void;
-  /** Called when a replica of another cluster has dialled this one as its member. */
+  /** Called when a replica of another cluster has dialed this replica as one of its members. */
   readonly onRival?: (theirs: PeerSaid) => void;
-  /** Randomises the pauses between attempts. */
+  /** The source of jitter for the reconnect backoff. */
   readonly random?: Random;
 }
 
@@ -67,7 +67,7 @@ export interface PeerStats extends Readonly<PeerCounts> {
   readonly connected: boolean;
   /** Is the peer connected to this replica? */
   readonly incoming: boolean;
-  /** Bytes that wait to be sent. */
+  /** The bytes buffered for sending. */
   readonly bufferedBytes: number;
 }
 
@@ -82,16 +82,16 @@ export class PeerMesh implements Transport {
   private readonly links = new Map<ReplicaId, PeerLink>();
   private readonly counts = new Map<ReplicaId, PeerCounts>();
   /**
-   * Peers that were named by setPeers() before they connected, as members are. A replica also names
-   * strangers, to answer them, but only once they are connected. That makes no room for more strangers.
+   * Peers that were passed to setPeers() before they connected, as members are. A replica also passes non-members, to
+   * respond to them, but only once they are connected. That does not free capacity for more non-members.
    */
   private expected = new Set<ReplicaId>();
-  /** All incoming connections. `established` has the one that counts for each incarnation. */
+  /** All inbound connections. `established` holds the current one for each incarnation. */
   private readonly inlets = new Set<PeerInlet>();
   private readonly established = new Map<ReplicaId, Map<Incarnation, PeerInlet>>();
   private readonly host: PeerLinkHost & PeerInletHost;
   private readonly twins: Twins;
-  /** Why peers do not listen to this replica, and when one said so. */
+  /** Why peers ignore this replica, and when a peer reported that. */
   private refused = { reason: '', atMs: 0 };
   private clusterId: ClusterId;
   private clusterLevel = 0;
@@ -152,8 +152,8 @@ export class PeerMesh implements Transport {
   }
 
   /**
-   * True: as if the network cable were out. All connections to and from peers end, and none are made or
-   * accepted until it is false again. Clients are not affected.
+   * Setting this to true simulates a network partition: all connections to and from peers are closed, and none are
+   * opened or accepted until it is false again. Clients are not affected.
    */
   set isCutOff(isCutOff: boolean) {
     if (this.closed || this.cutOff === isCutOff) return;
@@ -164,7 +164,7 @@ export class PeerMesh implements Transport {
     if (isCutOff) for (const inlet of this.inlets) inlet.close(CLOSE.stopping, CUT_OFF);
   }
 
-  /** The peers whose cable is out: no connection to or from them is made or kept. */
+  /** The peers from which this replica is deliberately partitioned: no connection to or from them is opened or kept. */
   get cutPeers(): ReadonlySet<ReplicaId> {
     return this.cut;
   }
@@ -228,7 +228,7 @@ export class PeerMesh implements Transport {
     return this.inlets.size >= this.limits.incomingMax ? 'too many connections' : null;
   }
 
-  /** Pairs of processes that run as one replica. */
+  /** Duplicate incarnations: pairs of processes that run as one replica. */
   get twinReports(): readonly TwinReport[] {
     return this.twins.reports;
   }
@@ -254,8 +254,7 @@ export class PeerMesh implements Transport {
   }
 
   /**
-   * Sends what waits, closes all connections, and makes and accepts no more. The handler is not called any
-   * more.
+   * Flushes buffered messages, closes all connections, and opens and accepts no more. The handler is not called again.
    */
   close(): void {
     if (this.closed) return;
@@ -281,7 +280,7 @@ export class PeerMesh implements Transport {
         clusterId: this.clusterId,
         ...identity,
         address,
-        // Only those who have no cluster yet have to agree on the founders.
+        // Only replicas that have no cluster yet must agree on the founding members.
         founding: this.clusterId === '' ? founding : '',
         level,
         clusterLevel: this.clusterLevel,
@@ -332,8 +331,8 @@ export class PeerMesh implements Transport {
   }
 
   /**
-   * Keeps room for members when a replica wipes its directory again and again, or when others connect that
-   * are no peers.
+   * Reserves capacity for members when a replica wipes its directory repeatedly, or when replicas connect that are not
+   * peers.
    */
   private admit(peer: Identity): Refusal | null {
     if (this.cut.has(peer.replicaId)) return { code: CLOSE.stopping, reason: CUT_OFF };
@@ -374,7 +373,7 @@ export class PeerMesh implements Transport {
     else inlet.isMuted = true;
   }
 
-  /** From now on the peer is heard on this connection. */
+  /** Starts accepting the peer's messages on this connection. */
   private listen(peer: Identity, { address, clusterId, level }: PeerSaid): void {
     this.options.handler.onPeerConnected(peer, address, clusterId, level);
     this.links.get(peer.replicaId)?.peerCameIn(peer, address);

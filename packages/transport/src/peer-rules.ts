@@ -1,6 +1,6 @@
 /**
- * The rules for connections between replicas, in both directions: which differences between two hellos forbid one, what a
- * certificate has to prove, and the bounds. Both ends check the other's hello.
+ * The rules for connections between replicas, in both directions: which differences between two hellos forbid a
+ * connection, what a certificate must prove, and the limits. Each end checks the other's hello.
  */
 import type { IncomingHttpHeaders } from 'node:http';
 import { foundingMembers, MEMBERS_MAX } from '@kvd/protocol';
@@ -9,11 +9,11 @@ import { CLOSE, type CloseCode, type LivenessCheck } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, TLSSocket } from 'node:tls';
 
-/** A peer-hello, and what is sent beside it in a header. */
+/** A peer-hello, together with what is sent alongside it in a header. */
 export interface PeerSaid extends PeerHello {
-  /** The highest level that its sender understands. */
+  /** The highest cluster version that its sender supports. */
   readonly level: number;
-  /** The level that its sender's cluster has, as far as is known. Peers do not send it: 0. */
+  /** The version of its sender's cluster, as far as known. It is not transmitted, so it is 0 for a peer. */
   readonly clusterLevel: number;
 }
 
@@ -24,8 +24,8 @@ export interface Refusal {
 }
 
 /**
- * `dialled` is the id under which the sender of `theirs` was dialled; null when it has dialled this replica.
- * Decoding the hello has already checked the protocol version.
+ * `dialled` is the id under which the sender of `theirs` was dialed, or null if it dialed this replica. Decoding the
+ * hello has already checked the protocol version.
  */
 export function checkPeerHello(ours: PeerSaid, theirs: PeerSaid, dialled: number | null): Refusal | null {
   if (ours.clusterId !== '' && theirs.clusterId !== '' && ours.clusterId !== theirs.clusterId) {
@@ -56,36 +56,38 @@ export function checkPeerHello(ours: PeerSaid, theirs: PeerSaid, dialled: number
   return null;
 }
 
-/** The number in a header of a request or its answer; 0 when there is none. */
+/** The number in a header of a request or its response, or 0 if there is none. */
 export function numberIn(headers: IncomingHttpHeaders, name: string): number {
   const said = headers[name];
   return typeof said === 'string' && /^\d{1,10}$/.test(said) ? Number(said) : 0;
 }
 
-/** Compares members only: addresses may have changed since the founding. */
+/** Compares members only, because addresses may have changed since the cluster was founded. */
 function foundedOtherwise(ours: string, theirs: string): boolean {
   return ours !== '' && theirs !== '' && foundingMembers(ours) !== foundingMembers(theirs);
 }
 
 /**
- * What connections between replicas need of TLS. A replica proves by its certificate that it is at the address
- * that its hello names. Both ends check that.
+ * The TLS settings for connections between replicas. A replica proves with its certificate that it is at the address
+ * given in its hello. Both ends check that.
  */
 export interface PeerTls {
-  /** May peers be reached, and connect, without TLS, too? So it is while a cluster is moved to TLS or back. */
+  /**
+   * True if plaintext connections to and from peers are also allowed, as while a cluster is migrated to or from TLS.
+   */
   readonly acceptsPlain: boolean;
   /** Options for the next connection to a peer. They trust the certificates of the cluster's CA, for any host. */
   dial(): ConnectionOptions;
-  /** Why the other end of a connection is no replica at `address` (HOST:PORT). Null: it may be. */
+  /** Why the other end of a connection is not a replica at `address` (HOST:PORT), or null if it may be one. */
   whyNoReplica(socket: TLSSocket, address: string): string | null;
 }
 
-/** Strangers by TLS are refused before their hello, replicas and other known clients after it. */
+/** TLS clients without a certificate are refused before their hello; replicas and other known clients only after it. */
 export function hasCertificate(socket: Duplex): boolean {
   return !(socket instanceof TLSSocket) || socket.getPeerX509Certificate() !== undefined;
 }
 
-/** Refuses a peer that does not prove its address. `socket` is the connection that brought its hello. */
+/** Refuses a peer that does not prove its address. `socket` is the connection on which its hello arrived. */
 export function checkCertificate(
   tls: PeerTls | null,
   socket: Duplex | null,
@@ -104,28 +106,28 @@ export function checkCertificate(
 
 const MIB = 1024 * 1024;
 
-/** Bounds of the connections between replicas. */
+/** The limits for connections between replicas. */
 export const DEFAULT_PEER_LIMITS = {
-  /** Time to the other end's hello. It begins with the upgrade, or when the address to dial is known. */
+  /** The timeout for the other end's hello. It starts with the upgrade, or when the address to dial is resolved. */
   handshakeMs: 2_000,
-  /** Pause after the first failed attempt. It doubles up to backoffMaxMs, and is randomised. */
+  /** The backoff after the first failed attempt. It doubles up to backoffMaxMs, with jitter. */
   backoffMinMs: 20,
   backoffMaxMs: 1_000,
   /** A link that lasted for this long counts as a success. */
   stableMs: 1_000,
-  /** Bytes that may wait to be sent to one peer. More are dropped. */
+  /** The maximum bytes buffered for sending to one peer. Further messages are dropped. */
   bufferedBytesMax: 64 * MIB,
-  /** Connections from peers at once, including those that are in their handshake. */
+  /** The maximum number of concurrent inbound connections, including those in their handshake. */
   incomingMax: 256,
   /**
-   * How many of these may be from replicas that were no peers when they connected, or second ones with a
-   * peer's id. Replicas that became members since are counted until they connect again, so there must be room
-   * for all members.
+   * How many of these may be from replicas that were not peers when they connected, or from second processes with a
+   * peer's id. Replicas that have since become members still count until they reconnect, so this must allow for all
+   * members.
    */
   strangersMax: MEMBERS_MAX,
   /**
-   * When two processes ran on copies of one data directory, the one that is left is heard again after this
-   * time alone.
+   * After a duplicate incarnation (two processes on copies of one data directory), the remaining process is accepted
+   * again once it has been alone for this long.
    */
   twinAloneMs: 5_000,
   /** Interval at which a repeated line is logged. */
@@ -139,15 +141,15 @@ export const DEFAULT_PEER_LIMITS = {
 
 export type PeerLimits = Readonly<Record<keyof typeof DEFAULT_PEER_LIMITS, number>>;
 
-/** What connections in both directions need of the mesh they belong to. */
+/** What connections in both directions need from the mesh that they belong to. */
 export interface PeerHost {
   readonly limits: PeerLimits;
   readonly liveness: LivenessCheck;
-  /** Null: without TLS. */
+  /** Null if TLS is not used. */
   readonly tls: PeerTls | null;
-  /** This replica's hello, as of now. */
+  /** This replica's current hello. */
   hello(): PeerSaid;
-  /** `about`: lines with the same event and the same `about` are repeats, which are limited. */
+  /** Lines with the same event and the same `about` count as repeats, and are rate-limited. */
   log(
     level: 'info' | 'warn' | 'error',
     event: string,

@@ -1,20 +1,20 @@
 /**
- * Notices two processes that run on copies of one data directory (S5). They vote under one name, and neither
- * knows what the other has promised.
+ * Detects duplicate incarnations: two processes that run on copies of one data directory (S5). They vote under one
+ * identity, and neither knows what the other has promised.
  *
- * Rule: a process has one connection here. If a second one comes and both still answer, there are two processes,
- * and from then on nothing counts that either of them says. Once one has been alone for a while, the leader listens
- * again, but only to tell it that its directory is lost: it comes back with an empty one, and learns everything from the
- * others. A replica that does not lead believes it in the end. It may need its vote to elect a leader, and a person could
- * do no more than that.
- * Why only the leader: for as long as nobody listened, a quorum went on without the peer. So a minority loses its
- * directories at most, even if all replicas were copied.
+ * Rule: a process has one connection to this replica. If a second one arrives and both still respond, there are two
+ *   processes, and from then on the messages of both are ignored. Once one has been alone for a while, the leader
+ *   accepts its messages again, but only to notify it that its directory is lost: it returns with an empty one, and
+ *   learns everything from the others. A replica that does not lead eventually trusts the remaining process. It may
+ *   need its vote to elect a leader, and an operator could do no better.
+ * Why only the leader: for as long as the peer was ignored, a quorum continued without it. So at most a minority loses
+ *   its directories, even if all replicas were copied.
  */
 import type { Identity, Incarnation, ReplicaId } from '@kvd/paxos';
 import { CLOSE } from '@kvd/socket';
 import type { PeerInlet } from './peer-inlet.js';
 
-/** Two processes that run as one replica, and where they say that they listen. */
+/** Two processes that run as one replica, and the addresses that they advertise. */
 export interface TwinReport {
   readonly id: ReplicaId;
   readonly addresses: readonly string[];
@@ -23,23 +23,26 @@ export interface TwinReport {
 interface Twin {
   readonly id: ReplicaId;
   readonly addresses: Set<string>;
-  /** When both were last seen at once. */
+  /** When both were last seen at the same time. */
   seenMs: number;
-  /** The one that is left, and nobody listens to. */
+  /** The connection of the remaining process, whose messages are ignored. */
   muted: PeerInlet | null;
 }
 
 export interface TwinsHost {
-  /** How long one has to be alone: longer than a leader leads without a quorum. Both dial again every second. */
+  /** How long one process must be alone: longer than a leader leads without a quorum. Both redial every second. */
   readonly aloneMs: number;
-  /** Does this replica lead, with a quorum that answers? */
+  /** Does this replica lead, with a responsive quorum? */
   isLeading(): boolean;
-  /** The connection counts again. `isLost`: what the directory of the peer holds does not. */
+  /**
+   * Accepts messages on the connection again. If `isLost` is true, the contents of the peer's directory are considered
+   * lost.
+   */
   readmit(inlet: PeerInlet, peer: Identity, isLost: boolean): void;
   log(level: 'error', event: string, about: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
-/** After so many times aloneMs one is believed by a replica that does not lead. */
+/** After this multiple of aloneMs, a replica that does not lead trusts the remaining process. */
 const BELIEVED_AFTER = 6;
 /** More incarnations than a cluster has replicas. The oldest are forgotten. */
 const KNOWN_MAX = 64;
@@ -50,10 +53,7 @@ export class Twins {
 
   constructor(private readonly host: TwinsHost) {}
 
-  /**
-   * Pairs of processes that were both connected a moment ago, and those of which one is left and may not vote
-   * yet.
-   */
+  /** Pairs of processes that were both connected recently, and those of which one remains and may not vote yet. */
   get reports(): readonly TwinReport[] {
     const sinceMs = performance.now() - this.host.aloneMs;
     return [...this.known.values()]
@@ -61,7 +61,7 @@ export class Twins {
       .map(({ id, addresses }) => ({ id, addresses: [...addresses].sort() }));
   }
 
-  /** Returns false if nothing counts that comes on the new connection. */
+  /** Returns false if everything that arrives on the new connection is to be ignored. */
   admit(inlet: PeerInlet, peer: Identity): boolean {
     const twin = this.known.get(peer.incarnation);
     if (twin === undefined) return true;
@@ -70,7 +70,7 @@ export class Twins {
     return false;
   }
 
-  /** Ends the older of two connections, or both if each has a process of its own. */
+  /** Closes the older of two connections, or both if each has its own process. */
   async compare(peer: Identity, older: PeerInlet, newer: PeerInlet): Promise<void> {
     const alive = await Promise.all([older.answers(), newer.answers()]);
     if (alive.includes(false)) {
@@ -103,7 +103,7 @@ export class Twins {
       const isOver = sinceMs >= (isLost ? aloneMs : BELIEVED_AFTER * aloneMs);
       if (isOver && !isLost) this.known.delete(peer.incarnation);
       if (isOver) this.host.readmit(inlet, peer, isLost);
-      // The process dials again. The reason tells it why it waits.
+      // The process will redial. The reason explains why it has to wait.
       else inlet.close(CLOSE.twins, reasonOf(twin));
     }, aloneMs);
     this.timers.add(timer);

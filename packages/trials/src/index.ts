@@ -1,9 +1,10 @@
 /**
- * @kvd/trials: what `kvctl drill` and `kvctl bench` do. This door has what the command line needs at every start, and
- * loads quickly. The rest is behind `@kvd/trials/drill` and `@kvd/trials/bench`.
+ * @kvd/trials: drills and benchmarks, the implementation of `kvctl drill` and `kvctl bench`. This entry point exports
+ *   only what the command line needs on every start, and loads quickly. The rest is in `@kvd/trials/drill` and
+ *   `@kvd/trials/bench`.
  */
 export { WORKLOAD_NAMES, workloadOf } from './bench/workloads.js';
 export { SEED_MAX, seededRandom } from './random.js';
 
-/** A trial could not begin: no cluster was founded, or its watches did not start. */
+/** A drill or benchmark could not start: no cluster was founded, or its watches did not start. */
 export class NotBegun extends Error {}

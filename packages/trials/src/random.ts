@@ -1,4 +1,4 @@
-/** Random choices that a seed decides. The same seed gives the same choices. */
+/** Seeded pseudorandom choices. The same seed gives the same choices. */
 
 /** Only the low 32 bits of a seed count. */
 export const SEED_MAX = 2 ** 32 - 1;

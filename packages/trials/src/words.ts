@@ -1,4 +1,4 @@
-/** How drills and benches write things for people. */
+/** Human-readable formatting of numbers, durations and errors for drills and benchmarks. */
 
 /** As in `1,200`. */
 export function number(value: number): string {

@@ -1,21 +1,21 @@
-/** What was written and what was read, as far as the answers say, for the checks that need no search. */
+/** Extracts the reads and writes of a history from its responses, for the checks that need no search. */
 import { actionsOf, mayChange, takenRevision, valueLeft } from '../history/actions.js';
 import { type Answer, type History, initialOf, type Operation, type Value } from '../history/operation.js';
 import { nameOperation } from '../history/wording.js';
 import { groupBy, obtain } from '../lists.js';
 
-/** A write of a key that was done, or may have been. */
+/** A write to a key that took effect, or may have. */
 export interface Write {
   readonly key: string;
   /** See valueLeft. */
   readonly value: Value | undefined;
   readonly operation: Operation;
   readonly index: number;
-  /** The revision that it took, if the client was told. */
+  /** The revision assigned to the write, if the response reported it. */
   readonly revision: number | undefined;
 }
 
-/** Adds the writes of an operation to `writes`. Deletions of prefixes are not included. */
+/** Appends the writes of an operation to `writes`. Prefix deletions are not included. */
 export function writesOf(operation: Operation, index: number, writes: Write[] = []): Write[] {
   const revision = takenRevision(operation);
   for (const told of actionsOf(operation)) {
@@ -33,8 +33,8 @@ export function writesByKey(history: History): Map<string, Write[]> {
 }
 
 /**
- * Returns a look-up for the only operation that can have written what was read. It knows none for the value that
- * keys begin with, and for keys whose values depend on what was there before.
+ * Returns a function that finds the only operation that can have written the value of a read. It returns undefined for
+ * the initial value of keys, and for keys whose values depend on their previous values.
  */
 export function soleWriters(
   history: History,
@@ -55,7 +55,7 @@ export function soleWriters(
   };
 }
 
-/** A read of an entry that exists, by a client or at the end. */
+/** A read of an existing entry, either by a client or as a final read. */
 export interface Reading {
   readonly key: string;
   readonly value: string;
@@ -66,11 +66,11 @@ export interface Reading {
   /** Infinity for a final read. */
   readonly start: number;
   readonly end: number;
-  /** Names the read in a sentence. A function, because few reads are named and the name is long. */
+  /** Describes the read for use in a message. Evaluated lazily, because the description is long and rarely needed. */
   readonly name: () => string;
 }
 
-/** What clients read in the order of the history, then the final reads. */
+/** Returns the clients' reads in history order, followed by the final reads. */
 export function readingsOf(history: History): Reading[] {
   const readings: Reading[] = [];
   const note = (key: string, { value, modRevision, version }: Answer, index: number, name: () => string) => {

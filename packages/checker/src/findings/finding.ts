@@ -1,11 +1,12 @@
 /**
- * Results of the checks other than linearizability: each is a fact that cannot be, explained in a sentence.
+ * Findings are the results of all checks other than linearizability. Each is an anomaly that a correct store cannot
+ * produce, with a one-sentence explanation.
  */
 
 export type FindingKind =
-  /** An acknowledged write is missing from what a replica holds at the end. */
+  /** An acknowledged write is missing from a replica's final state. */
   | 'lost-write'
-  /** A number is not the sum of its additions: one was lost or applied twice. */
+  /** A counter is not the sum of its increments: one was lost or applied twice. */
   | 'sum-wrong'
   /** Replicas hold different values at the end. */
   | 'replicas-differ'
@@ -15,7 +16,7 @@ export type FindingKind =
   | 'revision-went-back'
   /** Two mutations have the same revision. */
   | 'revision-shared'
-  /** A read does not fit what the write with its revision was answered. */
+  /** A read contradicts the response to the write that has the same revision. */
   | 'revision-mismatch';
 
 export interface Finding {
@@ -34,7 +35,7 @@ export class Findings {
   /** All keys with a finding, including findings beyond the list. */
   readonly keys = new Set<string>();
 
-  /** In `operations`, final reads may stand as -1. */
+  /** In `operations`, -1 denotes a final read. */
   add(kind: FindingKind, key: string | null, operations: readonly number[], explanation: string): void {
     this.count++;
     if (key !== null) this.keys.add(key);

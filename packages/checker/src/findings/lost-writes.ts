@@ -1,12 +1,13 @@
 /**
- * Checks that every acknowledged write is still there at the end, on every replica. It uses final reads: one
- * of each key and replica, after all clients have stopped and all replicas have caught up. A key must hold
- * what its last write left. Any write may have been the last if no acknowledged write of the key began after
- * it ended.
+ * Detects lost writes: every acknowledged write must survive to the end of the run, on every replica. The check uses
+ * final reads, one for each key and replica, taken after all clients have stopped and all replicas have caught up. A
+ * key must hold the result of its last write. A write may have been the last one if no acknowledged write to the key
+ * started after it ended.
  *
- * A write of unknown outcome may be the last one too, but it cannot be lost. A key that was only ever added
- * to holds the sum of all acknowledged additions and some of the unknown ones. Versions also reveal lost
- * writes. The search finds the remaining cases: final values that no order of all answers leaves.
+ * A write with an unknown outcome may also be the last one, but it never counts as lost. A key that was only ever
+ * incremented must hold the sum of all acknowledged increments and some subset of the unknown ones. Key versions also
+ * reveal lost writes. The linearizability search finds the remaining cases: final values that no ordering consistent
+ * with all responses produces.
  */
 import { readingsOf, writesByKey } from './facts.js';
 import { Findings } from './finding.js';
@@ -92,9 +93,9 @@ function checkSum(history: History, changes: readonly Use[], read: FinalRead, fi
 }
 
 /**
- * Checks that the version of a key counts every write that was acknowledged before the version was read. A
- * version counts the writes since the key was created. So the check applies only to keys that cannot have
- * been deleted before. Reports each key once, and no key that already has a finding.
+ * Checks that the version of a key includes every write that was acknowledged before the version was read. A version
+ * counts the writes since the key was created, so the check applies only to keys that cannot have been deleted earlier.
+ * Reports each key at most once, and skips keys that already have a finding.
  */
 function checkVersions(history: History, findings: Findings): void {
   const readings = readingsOf(history).filter(({ version }) => version !== undefined);

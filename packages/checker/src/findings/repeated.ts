@@ -1,10 +1,11 @@
 /**
- * Checks whether a mutation was applied more than once. A correct store shows none of these:
+ * Detects mutations that were applied more than once (violations of at-most-once execution). None of these can happen
+ * in a correct store:
  *
  * - a value that was written once has two revisions;
- * - the version of a key counts more writes than were begun;
- * - a text that was appended once appears twice;
- * - the store's revision counts more mutations than were begun, if the history has them all.
+ * - the version of a key exceeds the number of writes started;
+ * - a string that was appended once appears twice;
+ * - the store's revision advanced by more than the number of mutations started, if the history contains all of them.
  */
 import { type Reading, readingsOf, soleWriters, type Write, writesByKey } from './facts.js';
 import { Findings } from './finding.js';
@@ -36,7 +37,7 @@ export function checkRepeated(history: History): Findings {
       if (writer === undefined || told.has(writer)) continue;
       const first = writer.revision === undefined ? obtain(firstReadings, writer, () => reading) : undefined;
       const revision = writer.revision ?? first?.modRevision ?? modRevision;
-      // A smaller revision is not a second effect but another fault, which revisions.ts finds.
+      // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
       if (modRevision <= revision) continue;
       told.add(writer);
       const from = first === undefined ? 'its writer was answered' : `${first.name()} found`;
@@ -48,7 +49,7 @@ export function checkRepeated(history: History): Findings {
     }
   }
 
-  /** The version of a key counts the writes since it was created, so it cannot exceed those that were begun. */
+  /** The version of a key counts the writes since its creation, so it cannot exceed the number of writes started. */
   function checkVersions(): void {
     const starts = new Map<string, number[]>();
     const startsOf = (key: string) => {
@@ -75,7 +76,9 @@ export function checkRepeated(history: History): Findings {
     }
   }
 
-  /** Looks at the longest value of a key that was only appended to, if its pieces can be told apart. */
+  /**
+   * Looks for duplicates in the longest value of an append-only key, provided the appended pieces can be distinguished.
+   */
   function checkAppends(key: string, ofKey: readonly Reading[]): void {
     const pieces = groupBy(writes.get(key) ?? [], ({ operation, value }) => {
       if (operation.op === 'append') return operation.value || undefined;

@@ -1,12 +1,14 @@
 /**
- * Checks whether the revisions that clients were told fit together. Every mutation that changes something
- * takes the store's next revision, and a key has the revision of its last write. These rules need no search:
+ * Checks that the revisions returned to clients are consistent. Every mutation that changes something is assigned the
+ * store's next revision, and a key carries the revision of its last write. These rules can be checked without a search:
  *
- * - An operation that begins after another one ended has no smaller revision. A mutation has a greater one.
+ * - An operation that starts after another has ended cannot have a smaller revision. A mutation must have a greater
+ *   one.
  * - No two mutations have the same revision.
- * - A read at a revision finds what was written with it. A value that was written once has the revision that
- *   its writer was told.
- * - A transaction that took revision 7 and found a key at revision 3 says that nobody wrote the key in between.
+ * - A read of an entry at a revision returns what was written at that revision. A value that was written once has the
+ *   revision that was returned to its writer.
+ * - If a transaction was assigned revision 7 and found a key at revision 3, the key cannot have been written in
+ *   between.
  */
 import { type Reading, readingsOf, soleWriters, type Write, writesByKey, writesOf } from './facts.js';
 import { Findings } from './finding.js';
@@ -16,15 +18,15 @@ import { integerOf, shown } from '../history/text.js';
 import { nameOperation } from '../history/wording.js';
 import { at, countWhile, obtain, sortedBy } from '../lists.js';
 
-/** A revision that an operation was told. */
+/** A revision reported in the response to an operation. */
 interface Sighting {
   readonly index: number;
   readonly start: number;
   readonly end: number;
   readonly revision: number;
-  /** The key that was read. Null for a mutation, which is about every key. */
+  /** The key that was read. Null for a mutation, whose revision applies to the whole store. */
   readonly key: string | null;
-  /** True when the operation took the revision, so that nothing before can have it. */
+  /** True if the operation created this revision, so no earlier operation can have it. */
   readonly took: boolean;
 }
 
@@ -43,10 +45,13 @@ export function checkRevisions(history: History): Findings {
   });
   if (ofMutations.length + readings.length === 0) return findings;
   const writes = writesByKey(history);
-  /** By revision, the first operation that took it. */
+  /** Maps each revision to the first operation that was assigned it. */
   const takers = new Map<number, number>();
 
-  /** Goes through time with the highest revision of the operations that were over, by key. Null: the store. */
+  /**
+   * Sweeps through time, tracking for each key the highest revision among completed operations. The key null stands for
+   * the whole store.
+   */
   function checkOrder(): void {
     const ofReads = readings.map(({ index, start, end, modRevision, key }) => {
       return { index, start, end, revision: modRevision, key, took: false };
@@ -64,7 +69,7 @@ export function checkRevisions(history: History): Findings {
       }
       const before = highest.get(key);
       if (before === undefined || revision > before.revision) continue;
-      // Two operations that took the same revision are reported by checkShared.
+      // Two operations that were assigned the same revision are reported by `checkShared()`.
       if (revision === before.revision && (!took || before.took)) continue;
       const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, over before it began, has ${before.revision}`;
       findings.add('revision-went-back', key, [before.index, index], explanation);

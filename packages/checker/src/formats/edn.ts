@@ -1,10 +1,10 @@
 /**
- * Reads the part of EDN that histories use: maps, vectors, lists, strings, numbers, keywords, symbols, nil,
- * true, false, comments and commas. A keyword becomes its name with the colon.
+ * Parser for the subset of EDN (Clojure's data notation) that histories use: maps, vectors, lists, strings, numbers,
+ * keywords, symbols, nil, true, false, comments and commas. A keyword is represented by its name, including the colon.
  */
 import { malformed } from '../history/operation.js';
 
-/** Keywords, symbols, true and false are their text. */
+/** Keywords, symbols, true and false are represented by their source text. */
 export type Edn = string | null | readonly Edn[] | Map<Edn, Edn> | EdnString | EdnNumber;
 
 /** A string, as distinct from a keyword or symbol. */
@@ -12,7 +12,7 @@ export class EdnString {
   constructor(readonly text: string) {}
 }
 
-/** A number of any size, as its digits without a plus sign and superfluous zeros. */
+/** A number of any size, stored as its digits without a plus sign or redundant zeros. */
 export class EdnNumber {
   constructor(readonly text: string) {}
 }

@@ -1,11 +1,11 @@
 /**
- * The formats of histories. In a file of its own, so that a program can name them without loading the
- * checker.
+ * The names of the supported history formats. They are in a separate file so that they can be imported without loading
+ * the checker.
  */
 
 /**
- * kvd: CHECKER.md. jepsen: the log of Jepsen's etcd test. edn: one map on each line. auto: decided by
- * the first line.
+ * kvd: see CHECKER.md. jepsen: the log of Jepsen's etcd test. edn: one map per line. auto: detected from the first
+ * line.
  */
 export const FORMATS = ['auto', 'kvd', 'jepsen', 'edn'] as const;
 export type Format = (typeof FORMATS)[number];

@@ -1,10 +1,10 @@
 /**
- * Reads the two foreign formats. One is the log of Jepsen's etcd test, with a single register that begins as
- * nil. The other has EDN maps, with many keys that begin as empty strings, as in the histories of porcupine's
- * key-value test; nil means the same there.
+ * Parsers for the two third-party history formats. The first is the log of Jepsen's etcd test, with a single register
+ * that is initially nil. The second consists of EDN maps, with many keys that are initially empty strings, as in the
+ * histories of porcupine's key-value test; in that format nil is equivalent to the empty string.
  *
- * Both have one event on each line: the begin of an operation, and later its end. The line number serves as
- * the time. An operation that never ends, or ends with `info`, has an unknown outcome.
+ * Both have one event per line: the invocation of an operation and, later, its completion. The line number serves as
+ * the timestamp. An operation that never completes, or completes with `info`, has an unknown outcome.
  */
 import { type Edn, EdnNumber, EdnString, parseEdn } from './edn.js';
 import { type History, malformed, type Operation, type Outcome, type Value } from '../history/operation.js';
@@ -18,7 +18,7 @@ interface Event {
   readonly value?: Value;
   /** The value that a cas expects. */
   readonly expected?: Value;
-  /** True for a cas whose comparison did not hold. It did take place. */
+  /** True for a cas that was executed but whose comparison failed. */
   readonly failedComparison?: boolean;
   readonly error?: string;
 }
@@ -53,8 +53,7 @@ export function parseJepsenLine(text: string): Event | undefined {
     throw malformed('not a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
   }
   const value = parseEdn(argument);
-  // A cas that fails with its values did take place. Any other failure or timeout has a reason there instead
-  // of values.
+  // A failed cas that lists its values was executed. Any other failure or timeout has a reason in place of the values.
   const failedComparison = type === 'fail' && f === 'cas' && Array.isArray(value);
   const event = { process, type: failedComparison ? 'ok' : type, f, key: REGISTER, failedComparison };
   return { ...event, ...(valuesOf(event.type, f, value) ?? { error: argument }) };
@@ -94,10 +93,10 @@ function textOf(value: Edn = null): Value {
   throw malformed('a key or value is neither a string nor a number nor nil');
 }
 
-/** Pairs the begin of each operation with its end. */
+/** Pairs the invocation of each operation with its completion. */
 export class EventsReader {
   private readonly operations: Operation[] = [];
-  /** The operation under way of each process, and its index in `operations`. */
+  /** The in-flight operation of each process, and its index in `operations`. */
   private readonly underWay = new Map<string, { event: Event; index: number; line: number }>();
 
   /** `initial` is what a key holds before it is written. A nil in the history means the same. */
@@ -110,13 +109,13 @@ export class EventsReader {
     return { operations: this.operations, initial: this.initial };
   }
 
-  /** @throws HistoryError, without the number of the line */
+  /** @throws HistoryError, without a line number */
   add(text: string, line: number): void {
     const event = this.parse(text);
     if (event === undefined) return;
     const { process, type, f, key, error } = event;
     if (type === 'invoke') {
-      // A process that begins a new operation has given up the one under way.
+      // A process that invokes a new operation has abandoned the one in flight.
       this.underWay.set(process, { event, index: this.operations.length, line });
       this.operations.push({
         client: process,
@@ -144,7 +143,7 @@ export class EventsReader {
     };
   }
 
-  /** What was asked, and what was answered if there is an `answer`. */
+  /** Returns the request fields, plus the response fields if `answer` is given. */
   private callOf({ f, key, ...asked }: Event, answer?: Event) {
     const value = asked.value ?? this.initial;
     if (f === 'get') return { op: f, key, ...(answer && { value: answer.value ?? this.initial }) };

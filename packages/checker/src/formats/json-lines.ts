@@ -1,6 +1,7 @@
 /**
- * The checker's own format (CHECKER.md): one JSON object on each line, for an operation, a final read,
- * or a header about the whole history, which comes first. Reads and writes lines but opens no files.
+ * The checker's native JSON Lines format (CHECKER.md). Each line holds one JSON object: an operation, a final read, or
+ * a header that describes the whole history and must come first. This module parses and formats lines but does no file
+ * I/O.
  */
 import {
   type Call,
@@ -23,13 +24,14 @@ export function formatFinal(final: FinalRead): string {
 }
 
 /**
- * Formats the header of a history that begins with a value, or that has every mutation since `baseRevision`.
+ * Formats the header of a history whose keys have an initial value, or that contains every mutation since
+ * `baseRevision`.
  */
 export function formatHeader(header: { initial?: Value; baseRevision?: number }): string {
   return JSON.stringify(encoded({ op: 'history', ...header }));
 }
 
-/** Returns the fields as JSON has them. Strings that stand for other bytes than UTF-8 become base64. */
+/** Converts fields to their JSON representation. Strings that represent non-UTF-8 bytes are encoded as base64. */
 export function encoded(fields: object): object {
   const entries = Object.entries(fields).map(([name, value]: [string, unknown]): [string, unknown] => {
     if (Array.isArray(value)) return [name, value.map(encoded)];
@@ -48,7 +50,7 @@ export class JsonLinesReader {
     return { operations: this.operations, finals: this.finals, initial: null, ...this.header };
   }
 
-  /** @throws HistoryError, without the number of the line */
+  /** @throws HistoryError, without a line number */
   add(text: string, line: number): void {
     let from: unknown;
     try {
@@ -68,7 +70,7 @@ export class JsonLinesReader {
 }
 
 type Fields = Readonly<Record<string, unknown>>;
-/** Reads one field as the type that it must have. Undefined: it is left out. */
+/** Reads one field and validates its type. Returns undefined if the field is to be omitted. */
 type Field = (from: Fields, name: string) => unknown;
 /** The fields of an object, in the order in which they are read and kept. */
 type Shape = Readonly<Record<string, Field>>;
@@ -89,7 +91,7 @@ function refuse(name: string, what: string): never {
   throw malformed(`"${name}" ${what}`);
 }
 
-/** A field that is taken as it is, if it `fits`. */
+/** A field that is accepted unchanged if `fits` returns true. */
 function checked(fits: (field: unknown) => boolean, otherwise: string): Field {
   return (from, name) => (fits(from[name]) ? from[name] : refuse(name, otherwise));
 }
@@ -105,7 +107,10 @@ function choice(...choices: unknown[]): Field {
   return checked((field) => choices.includes(field), `is not one of ${choices.join(' ')}`);
 }
 
-/** An array of objects, each of the shape that `shapeOf` gives for it. `absent` stands in if there is none. */
+/**
+ * An array of objects, each with the shape that `shapeOf` returns for it. `absent` is the default if the field is
+ * missing.
+ */
 function list(what: string, shapeOf: (each: Fields) => Shape, absent?: readonly never[]): Field {
   return (from, name) => {
     const items = from[name];
@@ -181,7 +186,7 @@ const actions = list(
 );
 const results = list('a result', () => ({ ...FOUND, entries, deleted: count }));
 
-/** For each kind of operation, the fields that are asked and those that are answered. */
+/** The request fields and response fields of each kind of operation. */
 const CALLS: Record<Call['op'], readonly [Shape, Shape]> = {
   get: [{ key: text }, FOUND],
   put: [{ key: text, value: text }, { revision: count }],

@@ -4,7 +4,10 @@ import { EventsReader, parseEdnLine, parseJepsenLine } from './jepsen.js';
 import { JsonLinesReader } from './json-lines.js';
 import { checkSize, type History, HistoryError, malformed, OPERATIONS_MAX } from '../history/operation.js';
 
-/** Takes the lines of a history and then returns it. Lines are numbered from 1 and have no line ends. */
+/**
+ * Incremental parser: accepts the lines of a history one at a time, then returns the history. Lines are numbered from 1
+ * and have no line terminators.
+ */
 export class HistoryParser {
   private reader: JsonLinesReader | EventsReader | undefined;
   private count = 0;

@@ -1,10 +1,10 @@
 /**
- * What an operation did, for every check: which branches it may have taken, what it was told of each action,
- * and what it wrote. An operation that is no transaction counts as one branch with one action.
+ * A uniform view of operations, shared by all checks: which branches an operation may have taken, the result of each
+ * action, and what it wrote. An operation that is not a transaction is treated as one branch with one action.
  */
 import type { Answer, Call, Operation, Value } from './operation.js';
 
-/** An action and what the client was told of it, or {} if nothing. */
+/** An action and the result returned to the client, or {} if there was none. */
 export interface ToldAction {
   readonly action: Exclude<Call, { op: 'txn' }>;
   readonly result: Answer;
@@ -16,7 +16,7 @@ export interface Branch {
   readonly actions: readonly ToldAction[];
 }
 
-/** The branch that an answered operation took, or else all that it has. */
+/** Returns the branch that an acknowledged operation took, or all its branches if it was not acknowledged. */
 export function branchesOf(operation: Operation): readonly Branch[] {
   const isKnown = operation.outcome === 'ok';
   if (operation.op !== 'txn') {
@@ -30,7 +30,7 @@ export function branchesOf(operation: Operation): readonly Branch[] {
   }));
 }
 
-/** The actions that were done, or may have been. */
+/** Returns the actions that were executed, or may have been. */
 export function actionsOf(operation: Operation): readonly ToldAction[] {
   if (operation.outcome === 'fail') return [];
   const [first, second] = branchesOf(operation) as [Branch, Branch?];
@@ -38,32 +38,32 @@ export function actionsOf(operation: Operation): readonly ToldAction[] {
 }
 
 /**
- * False when the action certainly changed nothing. Deleting an absent key changes nothing and takes no
- * revision. Putting the value that is already there does take one.
+ * Returns false if the action definitely changed nothing. Deleting an absent key changes nothing and consumes no
+ * revision. Putting the value that is already there does consume one.
  */
 export function mayChange({ action, result }: ToldAction): boolean {
   if (action.op === 'cas') return result.swapped !== false && (action.expected ?? action.value) !== null;
   return action.op !== 'get' && action.op !== 'scan' && result.deleted !== 0;
 }
 
-/** The value that a write leaves. Null: it deletes. Undefined: it depends on what was there before. */
+/** Returns the value of the key after a write: null for a deletion, undefined if it depends on the previous value. */
 export function valueLeft({ action, result }: ToldAction): Value | undefined {
   if (action.op === 'put' || action.op === 'cas') return action.value;
   if (action.op === 'add') return result.value ?? undefined;
   return action.op === 'append' ? undefined : null;
 }
 
-/** True when the operation was acknowledged and changed something, as far as its answer says. */
+/** True if the operation was acknowledged and, according to its response, changed something. */
 export function hasChanged(operation: Operation): boolean {
   return operation.outcome === 'ok' && actionsOf(operation).some(mayChange);
 }
 
-/** The revision that an operation took for its change. */
+/** Returns the revision assigned to an operation's change. */
 export function takenRevision(operation: Operation): number | undefined {
   return 'revision' in operation && hasChanged(operation) ? operation.revision : undefined;
 }
 
-/** Every key that an operation names, in its request or in its answer. */
+/** Returns every key that appears in an operation's request or response. */
 export function namedKeys(operation: Operation & Answer): readonly string[] {
   if ('key' in operation) return [operation.key];
   const asked =

@@ -1,14 +1,14 @@
 /**
- * Turns final reads into operations, so that the search has to explain them too. They come after everything
- * else.
+ * Converts final reads into operations, so that the linearizability search has to account for them too. They are placed
+ * after all other operations.
  */
 import { most } from '../lists.js';
 import type { History, Operation } from './operation.js';
 
 /**
- * Returns the history with its final reads as gets after all operations, one for each value of a key. Their
- * indices are always the same, so a violation can be shown from the history alone. Final reads of the keys in
- * `passedOver` keep their place but demand nothing.
+ * Returns the history with its final reads appended as gets, one for each distinct value of a key. Their indices are
+ * deterministic, so a violation can be displayed from the history alone. Final reads of the keys in `passedOver` keep
+ * their indices but impose no constraint.
  */
 export function withFinalReads(history: History, passedOver?: ReadonlySet<string>): History {
   const { operations, finals = [] } = history;
@@ -32,7 +32,7 @@ export function withFinalReads(history: History, passedOver?: ReadonlySet<string
 const float = new Float64Array(1);
 const bits = new BigInt64Array(float.buffer);
 
-/** The smallest number above `value`: the next time, for events that a clock does not tell apart. */
+/** Returns the smallest number greater than `value`. Used to order events that have the same clock reading. */
 export function nextAbove(value: number): number {
   if (value === 0) return Number.MIN_VALUE;
   float[0] = value;

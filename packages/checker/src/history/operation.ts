@@ -1,19 +1,19 @@
 /**
- * The types of a history: what clients asked of a key-value store, when, and what they were told. The fields
- * are those of the JSON lines in CHECKER.md.
+ * The types of an operation history: the requests that clients sent to a key-value store, their timing, and the
+ * responses. The fields match the JSON lines described in CHECKER.md.
  */
 
 /** A value, or null when there is none. See text.ts for values that are not UTF-8. */
 export type Value = string | null;
 
 /**
- * - ok: the operation was done and answered.
- * - fail: it was certainly not done and never will be.
+ * - ok: the operation was executed and acknowledged.
+ * - fail: it was definitely not executed and never will be.
  * - unknown: it may have taken effect, may do so at any later time, or never.
  */
 export type Outcome = 'ok' | 'fail' | 'unknown';
 
-/** What a read was told of a key that exists. */
+/** An existing entry, as returned by a read. */
 export interface EntryRead {
   readonly key: string;
   readonly value: string;
@@ -25,7 +25,7 @@ export interface EntryRead {
 
 export type Comparison = '=' | '!=' | '<' | '>';
 
-/** Numbers of an entry that a transaction can compare. All are 0 for an absent key. */
+/** The numeric fields of an entry that a transaction can compare. All are 0 for an absent key. */
 export type CompareNumber = 'version' | 'create-revision' | 'mod-revision' | 'lease';
 
 /**
@@ -47,26 +47,25 @@ export type Compare =
       readonly number: number;
     };
 
-/** What a client asks. */
+/** A client request. */
 export type Call =
   | { readonly op: 'get'; readonly key: string }
   | { readonly op: 'put'; readonly key: string; readonly value: string }
   | { readonly op: 'delete'; readonly key: string }
-  /** Sets `value` if the present value is `expected`. Null means absent: as `value`, it deletes the key. */
+  /** Sets `value` if the current value is `expected`. Null means absent: as `value`, it deletes the key. */
   | { readonly op: 'cas'; readonly key: string; readonly expected: Value; readonly value: Value }
   /** Appends to the value. An absent value counts as empty. */
   | { readonly op: 'append'; readonly key: string; readonly value: string }
   /**
-   * Reads the entries whose keys begin with `prefix`, in the order of the keys' bytes. `limit` 0 or absent:
-   * all.
+   * Reads the entries whose keys begin with `prefix`, in byte order. If `limit` is 0 or absent, it reads all of them.
    */
   | { readonly op: 'scan'; readonly prefix: string; readonly limit?: number }
   | { readonly op: 'delete-prefix'; readonly prefix: string }
   /** Adds to the decimal number in the value. An absent value counts as 0. */
   | { readonly op: 'add'; readonly key: string; readonly delta: string }
   /**
-   * Does everything at one moment: `success` if all compares hold, otherwise `failure`. Each action sees what
-   * the ones before left.
+   * Atomically executes `success` if all compares hold, otherwise `failure`. Each action sees the effects of the
+   * preceding ones.
    */
   | {
       readonly op: 'txn';
@@ -79,8 +78,8 @@ export type Call =
 export type Action = Extract<Call, { op: 'get' | 'put' | 'delete' | 'add' | 'scan' | 'delete-prefix' }>;
 
 /**
- * What a client may be told of an operation that was done. `Operation` says which fields belong to which
- * operation.
+ * All fields that the response to an executed operation can have. `Operation` defines which fields belong to which kind
+ * of operation.
  */
 export interface Answer {
   /** For get: the value, null if absent. For add: the sum. */
@@ -99,31 +98,31 @@ export interface Answer {
   readonly succeeded?: boolean;
   /** For txn: one result for each action of the branch that was taken. */
   readonly results?: readonly ActionResult[];
-  /** The revision that a mutation took. If it changed nothing, the store's present revision. */
+  /** The revision assigned to a mutation, or the store's current revision if it changed nothing. */
   readonly revision?: number;
 }
 
-/** What the client was told of one action in a transaction. Absent fields were not told. */
+/** The result of one action in a transaction. Fields that were not reported to the client are absent. */
 export type ActionResult = Pick<Answer, 'value' | 'modRevision' | 'version' | 'entries' | 'deleted'>;
 
 interface Common {
-  /** The client that asked. A client may have several operations under way. */
+  /** The client that sent the request. A client may have several operations in flight. */
   readonly client: string;
-  /** When it asked, in any unit, by one clock for the whole history. */
+  /** When the request was sent, in any unit. The whole history must use one clock. */
   readonly start: number;
   /**
-   * When the client was answered or gave up. Null: never. An operation with an unknown outcome stays open
-   * whatever `end` says.
+   * When the client received the response or gave up, or null if it never did. An operation with an unknown outcome
+   * stays open regardless of `end`.
    */
   readonly end: number | null;
   readonly outcome: Outcome;
-  /** What the client was told of a failure, for people. */
+  /** The error that the client received, for display. */
   readonly error?: string;
-  /** The line in a file, for people. */
+  /** The line number in the history file, for display. */
   readonly line?: number;
 }
 
-/** A call of the kind `Op`, and the fields of the answer that belong to it. */
+/** A request of kind `Op`, together with the response fields that belong to it. */
 type Answered<Op, Told extends keyof Answer> = Common & Extract<Call, { op: Op }> & Pick<Answer, Told>;
 
 export type TxnOperation = Answered<'txn', 'succeeded' | 'results' | 'revision'>;
@@ -139,7 +138,7 @@ export type Operation =
   | Answered<'add', 'value' | 'revision'>
   | TxnOperation;
 
-/** What a replica holds under a key at the end, when every replica has caught up. */
+/** The value of a key on one replica at the end of the run, after every replica has caught up. */
 export interface FinalRead {
   readonly replica: string;
   readonly key: string;
@@ -153,11 +152,11 @@ export interface History {
   readonly operations: readonly Operation[];
   /** Reads of every key on every replica, or none. */
   readonly finals?: readonly FinalRead[];
-  /** What every key holds at the beginning. Default: null, absent. */
+  /** The initial value of every key. Default: null (absent). */
   readonly initial?: Value;
   /**
-   * The store's revision at the beginning. Set it only when the history has every mutation since. More
-   * revisions than mutations then mean that one was applied twice.
+   * The store's revision at the start of the history. Set it only if the history contains every mutation since then:
+   * more revisions than mutations then means that one was applied twice.
    */
   readonly baseRevision?: number;
 }
@@ -166,8 +165,8 @@ export interface History {
 export const OPERATIONS_MAX = 5_000_000;
 
 /**
- * Says why a text or an object is not a valid history. `line` counts from 1, and is 0 when the error is not
- * about a line.
+ * Thrown when a text or an object is not a valid history. `line` counts from 1, and is 0 if the error does not concern
+ * a particular line.
  */
 export class HistoryError extends Error {
   constructor(
@@ -180,7 +179,7 @@ export class HistoryError extends Error {
   }
 }
 
-/** The field without which an answer says nothing. */
+/** The field that the response to each kind of operation must have. */
 const NEEDED: Partial<Record<Call['op'], keyof Answer>> = {
   get: 'value',
   scan: 'entries',
@@ -188,7 +187,7 @@ const NEEDED: Partial<Record<Call['op'], keyof Answer>> = {
   txn: 'succeeded',
 };
 
-/** The name of a field that this operation needs because its outcome is `ok`, and does not have. */
+/** Returns the name of a field that the operation lacks although its outcome `ok` requires it. */
 export function missingField(operation: Operation & Answer): string | undefined {
   if (operation.outcome !== 'ok') return undefined;
   if (operation.end === null) return 'end';
@@ -205,7 +204,7 @@ export function checkSize(count: number, max: number, what: string, line = 0): v
   if (count > max) throw new HistoryError('HISTORY_TOO_LARGE', `more than ${max} ${what}`, line);
 }
 
-/** What every key holds at the beginning. */
+/** Returns the initial value of every key. */
 export function initialOf(history: History): Value {
   return history.initial ?? null;
 }

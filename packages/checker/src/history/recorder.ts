@@ -1,6 +1,6 @@
 /**
- * Records what clients do while they do it. If an operation is completed before another is begun, their times
- * say so even when the clock did not move. The caller passes the clock and writes the lines.
+ * Records a history while clients run. If one operation completes before another is invoked, their timestamps reflect
+ * that order even if the clock did not advance. The caller supplies the clock and writes the output lines.
  */
 import { formatFinal, formatHeader, formatOperation } from '../formats/json-lines.js';
 import {
@@ -17,15 +17,15 @@ import {
 import { nextAbove } from './final-reads.js';
 
 export interface RecorderOptions {
-  /** Returns the time, in any unit. It must never go back. */
+  /** Returns the current time, in any unit. Must be monotonic. */
   readonly now: () => number;
-  /** Gets each line of the JSON lines format, without its line end, as soon as the line is certain. */
+  /** Called with each line of the JSON lines format, without a line terminator, as soon as the line is final. */
   readonly write?: (line: string) => void;
   /** See History. */
   readonly baseRevision?: number;
 }
 
-/** How an operation ended: its answer, or the reason why there is none. */
+/** How an operation ended: its response, or the reason why there is none. */
 export type Completion =
   | ({ readonly outcome: 'ok' } & Answer)
   | { readonly outcome: 'fail' | 'unknown'; readonly error?: string };
@@ -60,15 +60,15 @@ export class HistoryRecorder {
   }
 
   /**
-   * Records the end of an operation. Call it right after the answer has come, or when the client gives up.
-   * @throws HistoryError when no operation of that number is under way, or the answer is incomplete
+   * Records the end of an operation. Call it right after the response arrives, or when the client gives up.
+   * @throws HistoryError when no operation with that number is in flight, or the response is incomplete
    */
   complete(id: number, completion: Completion): void {
     const begun = this.underWay.get(id);
     if (begun === undefined) throw malformed(`operation ${id} is not under way`);
     const { client, call, start } = begun;
-    // `completion` comes from the caller, so it must not overwrite what was asked: `call` is spread once
-    // more, last.
+    // `completion` comes from the caller and must not overwrite the request fields, so `call` is spread again at the
+    // end.
     const operation = { client, ...call, start, end: this.time(), ...completion, ...call } as Operation;
     const missing = missingField(operation);
     if (missing !== undefined) throw malformed(`operation ${id} has no ${missing}`);
@@ -82,13 +82,13 @@ export class HistoryRecorder {
     this.options.write?.(formatFinal(read));
   }
 
-  /** Ends the recording. Operations under way get an unknown outcome. */
+  /** Ends the recording. Operations in flight get an unknown outcome. */
   close(): void {
     for (const operation of this.open()) this.note(operation);
     this.underWay.clear();
   }
 
-  /** The history so far. Operations under way have an unknown outcome. */
+  /** Returns the history so far. Operations in flight have an unknown outcome. */
   history(): History {
     const { baseRevision } = this.options;
     return {
@@ -98,7 +98,7 @@ export class HistoryRecorder {
     };
   }
 
-  /** Number of operations, including those under way. */
+  /** The number of operations, including those in flight. */
   get size(): number {
     return this.operations.length + this.underWay.size;
   }
@@ -114,7 +114,7 @@ export class HistoryRecorder {
     this.options.write?.(formatOperation(operation));
   }
 
-  /** Returns a time greater than all before, because two events of one thread are never simultaneous. */
+  /** Returns a strictly increasing timestamp, because two events on one thread are never simultaneous. */
   private time(): number {
     const now = this.options.now();
     this.last = now > this.last ? now : nextAbove(this.last);

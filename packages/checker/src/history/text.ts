@@ -1,7 +1,7 @@
 /**
- * Represents keys and values as strings without losing a byte. Bytes that are valid UTF-8 become their text.
- * Any other bytes become a lone surrogate, which no decoded UTF-8 contains, and one character for each byte.
- * So two strings are equal exactly when their bytes are, and most of the checker never handles bytes.
+ * Lossless representation of keys and values as strings. Valid UTF-8 is decoded as text. Any other byte sequence
+ * becomes a lone surrogate, which decoded UTF-8 never contains, followed by one character per byte. Two strings are
+ * therefore equal exactly when their bytes are, and most of the checker never handles bytes.
  */
 import { isUtf8 } from 'node:buffer';
 
@@ -43,7 +43,7 @@ export function compareBytes(a: string, b: string): number {
 
 const ESCAPES: Readonly<Record<string, string>> = { '\n': '\\n', '\r': '\\r', '\t': '\\t' };
 
-/** Escapes control characters, which a terminal might obey. */
+/** Escapes control characters, which a terminal might interpret. */
 export function printable(line: string): string {
   return line.replace(/\p{Control}/gu, (character) => {
     return ESCAPES[character] ?? `\\x${character.charCodeAt(0).toString(16).padStart(2, '0')}`;
@@ -51,8 +51,8 @@ export function printable(line: string): string {
 }
 
 /**
- * Shows a value to people: quoted, with control characters escaped, at most `charactersMax` characters long.
- * Null becomes `absent`.
+ * Formats a value for display: quoted, with control characters escaped, at most `charactersMax` characters long. Null
+ * becomes `absent`.
  */
 export function shown(value: string | null, charactersMax = 40): string {
   if (value === null) return 'absent';
@@ -66,7 +66,9 @@ function clipped(text: string, charactersMax: number): string {
   return `${text.slice(0, half)}…${text.slice(-half)}`;
 }
 
-/** The number that a text represents in its only decimal form, or undefined. An absent value counts as 0. */
+/**
+ * Parses an integer in canonical decimal form, and returns undefined for any other text. An absent value counts as 0.
+ */
 export function integerOf(text: string | null): bigint | undefined {
   if (text === null) return 0n;
   return /^(0|-?[1-9][0-9]*)$/.test(text) ? BigInt(text) : undefined;

@@ -1,16 +1,14 @@
-/** Describes operations in words, for people. */
+/** Human-readable descriptions of operations. */
 import type { Compare, EntryRead, History, Operation, TxnOperation } from './operation.js';
 import { shown } from './text.js';
 import { branchesOf, type ToldAction } from './actions.js';
 import { at } from '../lists.js';
 
-/** Number of entries of a scan, and of compares or actions of a transaction, that are shown. */
+/** How many entries of a scan, and compares or actions of a transaction, are shown. */
 const PARTS_SHOWN = 4;
 const KEYS_SHOWN = 6;
 
-/**
- * Describes a request and its answer, for example `get "a" -> "1"`. With `key: false` it leaves out the key.
- */
+/** Describes a request and its response, for example `get "a" -> "1"`. With `key: false` it omits the key. */
 export function wordOperation(operation: Operation, { key = true } = {}): string {
   const { outcome } = operation;
   const unanswered = outcome === 'ok' ? undefined : ` -> ${outcome === 'fail' ? 'failed' : outcome}`;
@@ -31,7 +29,7 @@ export function nameOperation(history: History, index: number): string {
   return `${wordOperation(operation)} (client ${operation.client}, ${wordPlace(operation, index)})`;
 }
 
-/** Says where to find an operation: its line, or else its index. */
+/** Returns the location of an operation: its line number if it has one, otherwise its index. */
 export function wordPlace({ line }: Operation, index: number): string {
   return line === undefined ? `operation ${index}` : `line ${line}`;
 }
@@ -48,7 +46,7 @@ function wordCall(call: ToldAction['action'], key: boolean): string {
   return call.op === 'add' ? `${head} ${call.delta}` : head;
 }
 
-/** Describes an answer. A write was told only what it wrote, unless it is an `add`. */
+/** Describes a response. The value is omitted for writes other than `add`, where it would only repeat the request. */
 function wordAnswer({ action: { op }, result: { value, deleted, entries, swapped } }: ToldAction): string {
   if (op === 'cas') return swapped ? ' -> swapped' : ' -> not swapped';
   if (entries !== undefined) return ` -> {${wordEntries(entries)}}`;
@@ -60,7 +58,7 @@ function wordEntries(entries: readonly EntryRead[]): string {
   return listed(entries, ({ key, value }) => `${shown(key, 20)}: ${shown(value, 20)}`, 'entries');
 }
 
-/** Describes the branch that a transaction took, or its first one if it has no answer. */
+/** Describes the branch that a transaction took, or its first branch if there was no response. */
 function wordTxn(txn: TxnOperation): string {
   const { succeeded, actions } = at(branchesOf(txn), 0);
   const words = listed(actions, (told) => wordCall(told.action, true) + wordAnswer(told), 'actions');

@@ -1,4 +1,7 @@
-/** Finds answers that are wrong in a way that needs no search, or that the search of one group cannot see. */
+/**
+ * Finds responses that are invalid in a way that needs no search, or that the search of a single key group cannot
+ * detect.
+ */
 import { actionsOf, type ToldAction } from '../history/actions.js';
 import { type History, initialOf } from '../history/operation.js';
 import { compareBytes, hasPrefix, shown } from '../history/text.js';
@@ -10,7 +13,7 @@ import type { Partition } from './partition.js';
 export interface WrongAnswer {
   /** Index of the operation in the history. */
   readonly operation: number;
-  /** The key that the answer is wrong about. For a deletion, the key or prefix that was asked for. */
+  /** The key that the response is wrong about. For a deletion, the requested key or prefix. */
   readonly key: string;
   /** What is wrong, as the end of a sentence that begins with the operation. */
   readonly what: string;
@@ -31,10 +34,7 @@ export function findWrongAnswers(history: History, partition: Partition): WrongA
   return [...wrong, ...findWrongCounts(history, partition)];
 }
 
-/**
- * Checks that the entries are in the order of their keys' bytes, different, under the prefix, and within the
- * limit.
- */
+/** Checks that the entries of a scan are sorted in byte order, unique, under the prefix, and within the limit. */
 function wrongScan({ action, result: { entries = [] } }: ToldAction): Wrong | undefined {
   if (action.op !== 'scan') return undefined;
   let before: string | undefined;
@@ -63,16 +63,19 @@ function tooMany(
 }
 
 /**
- * Checks how many keys the deletion of a prefix says it found. The true number is at least the keys that surely
- * existed all the time, and at most those that were not surely absent all the time. A wrong number can pass only
- * if another operation was under way or its outcome is unknown. Nothing is sure here of keys that transactions
- * touch. The search judges a prefix exactly if all its keys are in one group.
+ * Checks the number of keys that a prefix deletion reports. The true count is at least the number of keys that
+ * definitely existed throughout the operation, and at most the number that were not definitely absent throughout. A
+ * wrong count can go undetected only if another operation was concurrent or has an unknown outcome. Keys that
+ * transactions touch are always treated as uncertain here. The search checks a prefix exactly if all its keys are in
+ * one group.
  */
 function findWrongCounts(history: History, { lone, keysUnder }: Partition): WrongAnswer[] {
   const changes = new Map<string, [Spans, Spans]>();
   const beginsThere = initialOf(history) !== null;
 
-  /** Whether a deletion from `start` to `end` surely found the key (true) or surely did not (false). */
+  /**
+   * Whether a deletion that ran from `start` to `end` definitely found the key (true) or definitely did not (false).
+   */
   function wasThere(key: string, start: number, end: number): boolean | undefined {
     const steps = lone.get(key)?.steps;
     if (steps === undefined) return undefined;
@@ -84,7 +87,7 @@ function findWrongCounts(history: History, { lone, keysUnder }: Partition): Wron
       ];
     });
     const written = puts.lastStartBefore(start) ?? (beginsThere ? -Infinity : undefined);
-    // The one deletion since is the one in question.
+    // The only deletion since that write is the one being checked.
     if (written !== undefined && deletions.countBetween(written, end) === 1) return true;
     const deleted = deletions.lastStartBefore(start) ?? (beginsThere ? undefined : -Infinity);
     return deleted !== undefined && puts.countBetween(deleted, end) === 0 ? false : undefined;

@@ -1,5 +1,6 @@
 /**
- * Explains a violation in a sentence if it is of a usual kind. Says only what follows from the operations.
+ * Produces a one-sentence explanation for the common kinds of linearizability violation. It states only what follows
+ * from the operations.
  */
 import { type History, initialOf } from '../history/operation.js';
 import { shown } from '../history/text.js';
@@ -8,7 +9,7 @@ import { at, distinct, most } from '../lists.js';
 import type { Piece } from '../search/minimize.js';
 import { keysOf, type Use, usesOf } from '../search/steps.js';
 
-/** Explains why a piece cannot be ordered. `keys` are those of its group. */
+/** Explains why a counterexample cannot be linearized. `keys` are the keys of its group. */
 export function explain(
   history: History,
   keys: readonly string[],
@@ -18,7 +19,7 @@ export function explain(
   const culprits = usesOf(last);
   const others = steps.filter((step) => step !== last).flatMap(usesOf);
   const [culprit] = culprits;
-  // Only what finds and leaves single values can be told in a sentence.
+  // Only steps that read and write single values can be explained in one sentence.
   const isPlain = ({ looks, way, excludes, adds }: Use) =>
     (!looks || (way.length === 1 && excludes !== undefined)) && adds === undefined;
   if (culprit !== undefined && keysOf(steps).length === 1 && [culprit, ...others].every(isPlain)) {
@@ -33,7 +34,7 @@ export function explain(
   return `${subject} found values of ${among.join(', ')} that no order of the others leaves there at one moment`;
 }
 
-/** Says what the culprit found under the only key of a piece, and why that cannot be. */
+/** Describes what the culprit found under the counterexample's only key, and why that is impossible. */
 function whyNot(history: History, key: string, others: readonly Use[], culprit: Use): string | undefined {
   const name = ({ step }: Use) => nameOperation(history, step.operation);
   const { requires: value, excludes, start } = culprit;

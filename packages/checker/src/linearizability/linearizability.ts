@@ -1,7 +1,8 @@
 /**
- * Checks whether a history of a key-value store is linearizable (Herlihy and Wing, 1990). Each part is judged
- * alone: a key, or the keys that transactions connect. Quick parts come first, so that a hard one cannot hide
- * the verdict on the rest. Each violation comes with the smallest piece of history that cannot be ordered.
+ * Checks whether a history of a key-value store is linearizable (Herlihy and Wing, 1990). Each partition is checked
+ * independently: a single key, or a group of keys connected by transactions. Cheap partitions are checked first, so
+ * that an expensive one cannot hold up the verdict on the rest. Each violation comes with a minimal counterexample: the
+ * smallest part of the history that cannot be linearized.
  *
  * The caller passes the clock as `now`; `stepLimit` works without one.
  */
@@ -17,40 +18,37 @@ import { Problem } from '../search/problem.js';
 import { search, type Verdict } from '../search/search.js';
 import { isKnown, keysOf } from '../search/steps.js';
 
-/** A few operations that no order explains. */
+/** A counterexample: a small set of operations that cannot be linearized. */
 export interface Violation {
   /** The first of `keys`. */
   readonly key: string;
   /** The keys concerned. There are several only where transactions connect them. */
   readonly keys: readonly string[];
-  /** Indices in the history, in order of starts. See withFinalReads for final reads. */
+  /** Indices in the history, ordered by start time. See `withFinalReads()` for final reads. */
   readonly operations: readonly number[];
-  /** The operation whose answer cannot be. Without it the others can be ordered. */
+  /** The operation whose response is impossible. Without it the others can be linearized. */
   readonly culprit: number;
   /** Operations that had not ended when the culprit did. They may have taken effect or not. */
   readonly open: readonly number[];
   /**
-   * Operations that stay for their effect alone. What they were told has no part in the proof, and may have no
-   * cause in the piece.
+   * Operations that are included only for their effect. Their responses play no part in the proof, and the
+   * counterexample may not account for them.
    */
   readonly effectOnly: readonly number[];
   /** The violation in a sentence. */
   readonly explanation: string;
-  /** True when no operation can be left out. False when there was no time to make sure. */
+  /** True if no operation can be removed. False if the budget ran out before that was established. */
   readonly minimal: boolean;
 }
 
 export interface CheckOptions {
-  /** Answer "undecided" after about this many ms of `now`. Default: no limit. */
+  /** Return "undecided" after about this many ms, as measured by `now`. Default: no limit. */
   readonly timeLimitMs?: number;
   /** A monotonic clock in ms. `timeLimitMs` needs it. */
   readonly now?: () => number;
-  /**
-   * Answer "undecided" on a part after this many steps of the search. This limit is the same on every
-   * machine.
-   */
+  /** Return "undecided" for a partition after this many search steps. This limit behaves the same on every machine. */
   readonly stepLimit?: number;
-  /** Number of violations to show, each of another part. Default: 5. */
+  /** The maximum number of violations to show, each from a different partition. Default: 5. */
   readonly violationsMax?: number;
 }
 
@@ -60,9 +58,9 @@ export interface Linearizability {
   /** Number of configurations that the search visited. */
   readonly steps: number;
   readonly violations: readonly Violation[];
-  /** Number of parts with a violation that is not shown. */
+  /** The number of partitions with a violation that is not shown. */
   readonly violationsHidden: number;
-  /** All keys of parts with a violation, shown or not. */
+  /** All keys of partitions with a violation, shown or not. */
   readonly violatedKeys: readonly string[];
   readonly undecidedKeys: readonly string[];
 }
@@ -70,20 +68,23 @@ export interface Linearizability {
 const FIRST_TRY_STEPS = 50_000;
 const SHORT_TRY_STEPS = 20_000;
 /**
- * Each try also gets this many steps for each operation, because a shorter one could not reach the end of a
- * long part.
+ * Each attempt gets at least this many steps per operation, because a shorter one could not reach the end of a long
+ * partition.
  */
 const TRY_STEPS_PER_OPERATION = 4;
 const VIOLATIONS_MAX = 5;
-/** Limits for finding the smallest pieces of all violations together. */
+/** The total budget for minimizing the counterexamples of all violations. */
 const MINIMIZE_MS = 5_000;
 const MINIMIZE_STEPS = 10_000_000;
 const MINIMIZE_TRIAL_STEPS = 30_000;
-/** The clock is read only now and then. */
+/** The clock is read only once in this many steps. */
 const STEPS_PER_LOOK = 16;
 const NOT_MINIMAL = 'no order explains all answers; there was no time to find out which of them are to blame';
 
-/** A part that cannot be ordered. `show` finds its violation, with a share of the limits for that. */
+/**
+ * A partition that cannot be linearized. `show` computes its counterexample, using the given fraction of the
+ * minimization budget.
+ */
 interface Violated {
   readonly keys: readonly string[];
   readonly show: (share: number) => Violation;
@@ -122,9 +123,9 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   }
 
   /**
-   * Tries a group once, or many times, each time following other guesses. A lucky search ends soon, so most of
-   * these tries are short. Some are longer, for groups that take long in any case. Returns true when a try came to
-   * an end.
+   * Searches a group once or, with restarts, many times, each time with a different heuristic variant. A lucky search
+   * ends quickly, so most attempts are short. Some are longer, for groups that are expensive under any variant. Returns
+   * true if an attempt reached a verdict.
    */
   function decide(group: Group, isFirst: boolean, lastMs: number): boolean {
     let problem: Problem | undefined;
@@ -135,7 +136,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     );
     const last = spent + stepLimit;
     for (let variant = isFirst ? 0 : 1; ; variant++) {
-      // Every second try has the shortest length, every fourth has twice that, and so on.
+      // Every second attempt has the shortest length, every fourth has twice that, and so on.
       const length = shortest * (variant & -variant || 1);
       const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - spent), lastMs);
       if (answer === 'no')
@@ -187,7 +188,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   const hard = sortedBy(split.groups, ({ steps }) => steps.length).filter(
     (group) => !decide(group, true, untilMs),
   );
-  // Each gets a fair share of the time that is left.
+  // Each remaining group gets an equal share of the remaining time.
   const undecided = hard.filter(
     (group, index) => !decide(group, false, now() + (untilMs - now()) / (hard.length - index)),
   );

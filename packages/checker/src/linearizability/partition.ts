@@ -1,11 +1,11 @@
 /**
- * Splits a history into groups of keys that are judged alone, and turns its operations into their steps.
- * Linearizability is local to objects, and a transaction makes one object of all keys that it touches. So the
- * keys that transactions connect, directly or over other keys, form a group. Every other key is a group by
+ * Partitions a history into groups of keys that can be checked independently, and converts its operations into the
+ * steps of those groups. Linearizability is local to objects, and a transaction merges all keys that it touches into
+ * one object. So keys that transactions connect, directly or transitively, form a group. Every other key is a group by
  * itself.
  *
- * A scan is a read of every key under its prefix, including absent ones, and the deletion of a prefix is a
- * deletion of each. Neither connects anything: they are one moment within each group.
+ * A scan is a read of every key under its prefix, including absent ones, and a prefix deletion is a deletion of each.
+ * Neither connects keys: they are atomic only within each group.
  */
 import { branchesOf, namedKeys, takenRevision, type ToldAction } from '../history/actions.js';
 import { checkSize, type Compare, type History, type Operation } from '../history/operation.js';
@@ -13,7 +13,7 @@ import { compareBytes, hasPrefix, integerOf } from '../history/text.js';
 import { at, distinct, groupBy, obtain } from '../lists.js';
 import { makeMove, type Move, type Step, writes } from '../search/steps.js';
 
-/** The largest number of moves, not counting compares. One scan can become many. */
+/** The maximum number of moves, not counting compares. One scan can expand into many moves. */
 const MOVES_MAX = 5_000_000;
 
 export interface Group {
@@ -59,7 +59,7 @@ export function partition({ operations }: History): Partition {
   );
   const lone = new Map(named.filter((key) => !homes.has(key)).map((key) => [key, makeGroup([key])]));
 
-  /** The moves of the branch that is being made, by their groups. */
+  /** The moves of the branch being built, by group. */
   let made = new Map<Group, Move[]>();
   let count = 0;
 
@@ -69,7 +69,7 @@ export function partition({ operations }: History): Partition {
     obtain(made, group, () => []).push(makeMove(place, move));
   }
 
-  /** Demands of the group of `key` that from `least` to `most` of the compares hold. */
+  /** Adds the precondition, in the group of `key`, that between `least` and `most` of the compares hold. */
   function addTally(key: string, compares: readonly Compare[], least: number, most: number): void {
     add(key, {
       tally: {
@@ -89,7 +89,7 @@ export function partition({ operations }: History): Partition {
 
   function addDeletion(keys: readonly string[], deleted: number | undefined): void {
     const isCounted = deleted !== undefined && deleted > 0;
-    // The number does not say which of several keys existed. Across groups, answers.ts checks it.
+    // The count does not identify which of several keys existed. If the keys span several groups, answers.ts checks it.
     if (isCounted && keys.length > 1 && distinct(keys.map((key) => homeOf(key).group)).length === 1) {
       addTally(
         at(keys, 0),
@@ -111,7 +111,8 @@ export function partition({ operations }: History): Partition {
       case 'append':
         return add(action.key, { appends: action.value });
       case 'cas':
-        // With an unknown outcome only the swap counts. If it was not done, it might as well be missing.
+        // With an unknown outcome, only a successful swap matters. A failed one is equivalent to omitting the
+        // operation.
         return add(
           action.key,
           swapped === false
@@ -119,7 +120,7 @@ export function partition({ operations }: History): Partition {
             : { requires: action.expected, sets: action.value },
         );
       case 'add': {
-        // The sum says what was there before, unless that was 0: the key may have been absent too.
+        // The sum determines the previous value, unless that was 0: the key may also have been absent.
         const sum = value === undefined ? undefined : integerOf(value ?? '');
         const before = sum === undefined ? 0n : sum - BigInt(action.delta);
         return add(action.key, {
@@ -136,7 +137,7 @@ export function partition({ operations }: History): Partition {
         if (entries === undefined) return;
         for (const entry of entries) add(entry.key, { requires: entry.value });
         const found = new Set(entries.map(({ key }) => key));
-        // A scan that reached its limit says nothing of the keys after its last entry.
+        // A scan that reached its limit implies nothing about the keys after its last entry.
         const last = entries.length >= (action.limit || Infinity) ? entries.at(-1)?.key : undefined;
         for (const key of keysUnder(action.prefix)) {
           if (!found.has(key) && (last === undefined || compareBytes(key, last) < 0))
@@ -158,7 +159,7 @@ export function partition({ operations }: History): Partition {
         for (const key of touchedBy(operation).slice(0, 1)) addTally(key, compares, 0, compares.length - 1);
       actions.forEach(addAction);
       for (const [{ steps }, way] of made) {
-        // With an unknown outcome, a way that writes nothing might as well be missing.
+        // With an unknown outcome, a way that writes nothing is equivalent to omitting the operation.
         if (end === Infinity && !way.some(writes)) continue;
         const others = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
         const ways = others === undefined ? [way] : [...others, way];
@@ -179,12 +180,12 @@ export function partition({ operations }: History): Partition {
   };
 }
 
-/** Joins lists that share a key (Tarjan's union-find). Keys stay in the order in which they came. */
+/** Merges lists that share a key (Tarjan's union-find). Keys keep the order of their first appearance. */
 function connect(lists: readonly (readonly string[])[]): string[][] {
   const parents = new Map<string, string>();
   const parentOf = (key: string) => obtain(parents, key, () => key);
   const rootOf = (key: string) => {
-    // Halves the path, so that the next look-up is quick.
+    // Path halving, to speed up later lookups.
     for (; parentOf(key) !== key; key = parentOf(key)) parents.set(key, parentOf(parentOf(key)));
     return key;
   };

@@ -1,6 +1,6 @@
 /**
- * Renders a report as one HTML page that needs nothing else: no script, font or address. Everything from the
- * history is escaped, and the page forbids itself to load anything.
+ * Renders a report as one self-contained HTML page, with no scripts, fonts or external URLs. Everything from the
+ * history is escaped, and the page's Content Security Policy forbids loading anything.
  */
 import type { FindingList, HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
@@ -32,7 +32,7 @@ const COLUMN = 160;
 const COLUMN_MIN = 14;
 const CHART_WIDTH = 1300;
 const ROW = 34;
-/** Height of the times below the rows. */
+/** The height of the time axis below the rows. */
 const FOOT = 24;
 const LEFT = 110;
 const CHARACTER = 7;

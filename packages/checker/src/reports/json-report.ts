@@ -1,13 +1,13 @@
 /**
- * Makes a report an object for one line of JSON, for programs. Its size is bounded whatever the history
- * holds.
+ * Converts a report to a machine-readable object, to be printed as one line of JSON. Its size is bounded regardless of
+ * the history.
  */
 import type { HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
 import { encoded } from '../formats/json-lines.js';
 import type { History } from '../history/operation.js';
 
-/** Operations that are listed for one violation: the latest ones. */
+/** The maximum number of operations listed for one violation. The latest ones are kept. */
 const OPERATIONS_MAX = 200;
 
 /**

@@ -1,7 +1,7 @@
 /**
- * What the text and the HTML report share: their words, and the layout of a violation for a drawing. Each
- * client has as many rows as it has overlapping operations. Each start and each end has a column. Columns are
- * in order of time but not to scale, so that both bursts and pauses are readable.
+ * Code shared by the text and HTML reports: labels, and the timeline layout of a violation. Each client has as many
+ * rows as it has overlapping operations. Each start and each end has a column. Columns are in time order but not to
+ * scale, so that both bursts and pauses are readable.
  */
 import type { FindingList, HistoryReport } from '../check.js';
 import { namedKeys } from '../history/actions.js';
@@ -28,7 +28,7 @@ export function headingOf({ keys, operations: { length }, minimal }: Violation):
   return `${wordKeys(keys)}: ${size}${minimal ? '' : ', perhaps more than it takes'}`;
 }
 
-/** Says how an operation counts in a violation, if not as it was answered. */
+/** Returns notes for an operation that the violation treats differently from its recorded response. */
 export function notesOn(
   operation: Operation,
   index: number,
@@ -40,7 +40,7 @@ export function notesOn(
   return notes;
 }
 
-/** The start and the end of an operation. An unknown one has no end. */
+/** Formats the start and end times of an operation. An operation with an unknown outcome has no end. */
 export function timesOf({ start, end, outcome }: Operation): string[] {
   return [start, outcome === 'unknown' ? null : end].map(wordTime);
 }
@@ -66,7 +66,7 @@ export interface Timeline {
   readonly times: readonly number[];
 }
 
-/** Lays out `piece`, which are operations of the violation, and the further operations in `context`. */
+/** Lays out the violation's operations in `piece`, together with the additional operations in `context`. */
 export function makeTimeline(
   history: History,
   violation: Violation,
@@ -96,7 +96,7 @@ export function makeTimeline(
 }
 
 /**
- * Finds other operations on the same keys that were under way between the first start and the last end of the
+ * Finds other operations on the same keys that were in flight between the first start and the last end of the
  * violation.
  */
 export function contextOf({ operations }: History, violation: Violation, count: number): readonly number[] {

@@ -1,14 +1,13 @@
 /**
- * Tells early that the search of a register is on a hopeless path. Otherwise it would notice much later, after
- * trying everything in between. No rule here loses an order:
+ * Pruning rules for the search of a single register. They detect dead ends early, which the search would otherwise
+ * notice only after trying everything in between. No rule here discards a valid linearization:
  *
- * - A value is not overwritten while a step still has to read it and no step is left to write it again.
- * - If two steps demand a value and a step between them shows another one, the value must be set again in
- *   between. The same holds for any two steps that demand it and set another one. Enough steps must be left for
- *   that.
- * - A text that was appended to must be the beginning of what the next read finds.
- * - When a write is taken that demands nothing, all writes under way that no step needs to notice are taken
- *   just before it.
+ * - A value is not overwritten while a step still has to read it and no remaining step can write it again.
+ * - If two steps require a value and a step between them shows a different one, the value must be set again in between.
+ *   The same holds for any two steps that require it and set a different one. Enough writes of the value must remain
+ *   for that.
+ * - A string that was appended to must be a prefix of what the next read finds.
+ * - When an unconditional write is taken, all in-flight writes that no step needs to observe are taken just before it.
  */
 import type { Value } from '../history/operation.js';
 import { at, countWhile, leastFrom, obtain, sortedBy } from '../lists.js';
@@ -21,59 +20,67 @@ export interface Entry extends Timed {
   /** True when it changes nothing. */
   readonly isRead: boolean;
   /**
-   * Steps of one kind demand and do the same. It lists the open ones in order of their starts, and counts how
-   * many of them are taken. `first` is the search's note of the one under way that ends first.
+   * Steps of one kind have identical preconditions and effects. The kind lists its open steps in start order and counts
+   * how many of them are taken. `first` is scratch space for the search: the in-flight step of this kind that ends
+   * first.
    */
   readonly kind: { readonly open: Entry[]; taken: number; first: Entry | undefined };
-  /** Its place in the order of ends. Infinity when it is open. */
+  /** Its index when steps are ordered by end time. Infinity if it is open. */
   rank: number;
   /** Its bit in the masks of known steps, or in those of open steps. */
   bit: number;
-  /** In a register, the value that it demands, and the one that it changes the key to. */
+  /** In a register, the value that the step requires, and the value that it writes. */
   demanded: Place | undefined;
   given: Place | undefined;
 }
 
-/** Where a search stands. See Frame in search.ts. */
+/** The current position of a search. See `Frame` in search.ts. */
 interface Position {
   readonly begun: number;
   readonly underWay: readonly Entry[];
   readonly horizon: number;
 }
 
-/** All about one value. */
+/** Tracks the steps that require or set one value. */
 class Place {
-  /** The known steps that demand it, and all steps that set it, in order of their ends. */
+  /** The known steps that require the value, and all steps that set it, ordered by end time. */
   readonly demanders: Entry[] = [];
   readonly sources: Entry[] = [];
-  /** Steps left that demand it: all, the known ones, and of these the ones that set another value. */
+  /**
+   * Counts of the remaining steps that require the value: all of them, the known ones, and the known ones that set a
+   * different value.
+   */
   interests = 0;
   demands = 0;
   swaps = 0;
-  /** Known and open steps left that set it. */
+  /** Counts of the remaining known and open steps that set the value. */
   knownSources = 0;
   openSources = 0;
-  /** Made when it is first needed. */
+  /** Computed lazily. */
   need: Need | undefined;
 
   constructor(readonly value: Value) {}
 }
 
-/** How often the key must return to a value. */
+/** Describes how often the key must be set back to a value. */
 interface Need {
-  /** A chain of steps that demand it. Each needs the value to be set once more than the step before. */
+  /** A chain of steps that require the value. Each needs the value to be set once more than the preceding step does. */
   readonly chain: readonly {
     readonly start: number;
-    /** The start of the last step before it that shows another value. The value needs a source that ends later. */
+    /**
+     * The start of the last earlier step that shows a different value. The value must come from a write that ends after
+     * this time.
+     */
     readonly departure: number;
-    /** The number of known sources that do. */
+    /** The number of known writes of the value that end after that time. */
     readonly inTime: number;
   }[];
-  /** The known steps that demand the value and set another one, in order of their ends. */
+  /** The known steps that require the value and set a different one, ordered by end time. */
   readonly swaps: readonly Entry[];
   /**
-   * For each step of the chain, the least from there on of: minus its place from 1, minus the sources that
-   * start too late for it. For each swap the same of: the swaps after it, minus the sources that start too late.
+   * Suffix minima of the spare supply of writes. For a step of the chain, the term is minus its 1-based position, minus
+   * the number of writes that start too late for it. For a swap, it is the number of later swaps, minus the number of
+   * writes that start too late.
    */
   readonly chainSpare: readonly number[];
   readonly swapSpare: readonly number[];
@@ -83,9 +90,9 @@ export class Lookahead {
   /** Appending creates values that are not known beforehand, so values cannot be counted. */
   readonly hasAppends: boolean;
   private readonly places = new Map<Value, Place>();
-  /** Number of steps left that can tell one value from another without demanding it. */
+  /** The number of remaining steps that can distinguish values without requiring a specific one. */
   private onlookers = 0;
-  /** With appends, and if no step excludes a value: the values that are demanded, sorted. */
+  /** The required values, sorted. Set only if there are appends and no step excludes a value. */
   private readonly demandedTexts: readonly string[] | undefined;
 
   constructor(
@@ -112,7 +119,7 @@ export class Lookahead {
     }
   }
 
-  /** Counts a step in or out of those that are left. */
+  /** Adds a step to the counts of remaining steps, or removes it from them. */
   count(entry: Entry, by: number): void {
     const { demanded, given } = entry;
     const { looks, appends } = useOf(entry);
@@ -129,26 +136,29 @@ export class Lookahead {
     }
   }
 
-  /** True when `other` is best taken just before `entry`, which overwrites it before any step could notice. */
+  /** True if `other` is best taken just before `entry`, which overwrites it before any step can observe it. */
   hides(entry: Entry, other: Entry): boolean {
     return (
       this.onlookers === 0 && (entry.demanded ?? other.demanded) === undefined && other.given?.interests === 0
     );
   }
 
-  /** The rank by which some step has to see the effect of this one. */
+  /** The rank by which some step must observe the effect of this one. */
   urgencyOf({ given, rank }: Entry, horizon: number): number {
     const next = given?.demanders[countWhile(given.demanders, ({ end }) => end < horizon)];
     return Math.min(rank, next?.rank ?? rank);
   }
 
-  /** True when no order goes on from here. A step has just changed the value from `before` to `value`. */
+  /**
+   * True if no linearization can continue from this position. A step has just changed the value from `before` to
+   * `value`.
+   */
   isHopeless(before: Value, value: Value, position: Position): boolean {
     if (this.hasAppends) return !this.canBeRead(value ?? '', position);
     return this.isShort(before, before === value, position) || this.isShort(value, true, position);
   }
 
-  /** True when too few steps are left that set `value`, for all the steps that will demand it. */
+  /** True if too few of the remaining steps set `value` to satisfy all the steps that will require it. */
   private isShort(value: Value, isThere: boolean, { horizon }: Position): boolean {
     const place = this.places.get(value);
     if (place === undefined || place.demands === 0) return false;
@@ -161,7 +171,8 @@ export class Lookahead {
     const first = countWhile(chain, ({ start }) => start <= horizon);
     const link = chain[first];
     if (link === undefined) return false;
-    // If another value must be shown first and that step cannot be taken yet, the present visit will end.
+    // If a step that cannot be taken yet must first show a different value, the current value will be overwritten and
+    // does not count.
     const usable =
       Number(isThere && link.departure <= horizon) + openSources + Math.min(knownSources, link.inTime);
     return usable + first + at(chainSpare, first) < 0;
@@ -208,15 +219,15 @@ export class Lookahead {
     };
   }
 
-  /** With appends, true when appending to `value` cannot lead to a value that some step demands. */
+  /** With appends, true if no appending to `value` can produce a value that some step requires. */
   isDeadEnd(value: Value): boolean {
     const [texts, text] = [this.demandedTexts, value ?? ''];
     return texts !== undefined && !texts[countWhile(texts, (demanded) => demanded < text)]?.startsWith(text);
   }
 
   /**
-   * False when a read must come before any step can set the value anew, and that read does not begin with the
-   * present text.
+   * Returns false if a read must come before any step can overwrite the value, and the result of that read does not
+   * begin with the current string.
    */
   private canBeRead(text: string, { underWay, begun }: Position): boolean {
     let read: Entry | undefined;

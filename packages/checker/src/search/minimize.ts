@@ -1,7 +1,7 @@
 /**
- * Reduces steps that cannot be ordered to a few of them that cannot. It tries the removals of removal.ts, first
- * in large chunks and at last one by one, and keeps those after which there is still no order. So the piece is a
- * proof by itself.
+ * Shrinks a set of steps that cannot be linearized to a minimal counterexample. It tries the reductions of removal.ts,
+ * first in large chunks and finally one by one, and keeps each one after which there is still no linearization. The
+ * counterexample is therefore a proof on its own.
  */
 import { at, countWhile, distinct, sortedBy } from '../lists.js';
 import { beginning, effectOf, hasDemand, withoutKeys, withoutUnnoticed } from './removal.js';
@@ -13,26 +13,29 @@ export interface Piece {
   readonly steps: readonly Step[];
   /** The last step to end. */
   readonly last: Step;
-  /** True when nothing can be removed. False when the budget ended before that was known. */
+  /** True if nothing can be removed. False if the budget ran out before that was established. */
   readonly minimal: boolean;
-  /** Operations of which only the effect is left, without any demand. */
+  /** Operations that were reduced to their effect, with all preconditions removed. */
   readonly effectOnly: readonly number[];
-  /** True when the others can be ordered without the last one to end. False when that is not known. */
+  /** True if the others can be linearized without the last step to end. False if that is not known. */
   readonly isLastToBlame: boolean;
 }
 
-/** Searches orders of pieces, within a budget for all of them together. */
+/** Runs the search on candidate counterexamples, within one budget for all of them. */
 export interface Trials {
   judge(steps: readonly Step[]): Verdict;
   isSpent(): boolean;
 }
 
-/** Finding the shortest beginning by halves takes many slow trials. So a longer piece is reduced first. */
+/**
+ * A binary search for the shortest failing prefix needs many slow trials, so a counterexample longer than this is
+ * reduced first.
+ */
 const BEGINNING_MAX = 5_000;
-/** Number of steps that are left whole in the first try. Each further try has four times as many. */
+/** The number of steps left intact in the first attempt. Each further attempt leaves four times as many. */
 const WHOLE_FIRST = 16;
 
-/** `keys` is the size of the group. `notReached` comes from the search that found no order for the steps. */
+/** `keys` is the size of the group. `notReached` comes from the search that found no linearization of the steps. */
 export function minimize(
   steps: readonly Step[],
   keys: number,
@@ -52,14 +55,17 @@ export function minimize(
     return true;
   }
 
-  /** Drops what comes after the first end that no order gets past. */
+  /** Drops everything after the first end time that no linearization gets past. */
   function cutEnd(): void {
     const ends = distinct(sortedBy(piece.filter(isKnown), ({ end }) => end).map(({ end }) => end));
     const mayBePassed = (end: number) => trials.judge(beginning(piece, end)).answer !== 'no';
     piece = beginning(piece, notReached ?? at(ends, countWhile(ends.slice(0, -1), mayBePassed)));
   }
 
-  /** Reduces all but the last steps to their effects, beginning with few, because a small piece is judged quickly. */
+  /**
+   * Reduces all but the last few steps to their effects. It starts by keeping few steps intact, because a small
+   * counterexample is checked quickly.
+   */
   function dropEarlyDemands(): void {
     for (let whole = WHOLE_FIRST; whole < piece.length; whole *= 4) {
       const early = piece.length - whole;
@@ -89,7 +95,9 @@ export function minimize(
     }
   }
 
-  /** Restores the demands that do not weaken the proof: without the last step, the others can still be ordered. */
+  /**
+   * Restores the preconditions that do not weaken the proof: without the last step, the others can still be linearized.
+   */
   function restoreDemands(last: Step): void {
     const left = new Set(keysOf(piece));
     for (const step of piece.filter(isEffectOnly)) {
@@ -116,7 +124,7 @@ export function minimize(
   if (notReached !== undefined) dropEarlyDemands();
   for (let share = 1; ; share *= 4) {
     const before = weigh();
-    // Only questions that stay open in the last pass make the result uncertain.
+    // Only trials that are inconclusive in the last pass make minimality uncertain.
     isSure = true;
     const chunk = Math.ceil(piece.length / share);
     dropKeys(Math.ceil(keys / share));
@@ -130,7 +138,7 @@ export function minimize(
   const isLastToBlame = canDoWithout(lastToEnd(), piece);
   if (isLastToBlame) {
     restoreDemands(lastToEnd());
-    // A step that has its demands again may make a read superfluous.
+    // Restoring the preconditions of a step may make a read redundant.
     dropSteps(1);
   }
   const effectOnly = piece.filter(isEffectOnly).map(({ operation }) => operation);

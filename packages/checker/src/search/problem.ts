@@ -1,8 +1,8 @@
 /**
- * The steps of a group, prepared for the search, and which of them are taken. Known steps were answered and
- * must find a place in the order. Open steps may be left out. There may be thousands of them, and they stay open
- * for ever, so they are looked up by what they leave. Steps are taken and given back like a stack. This file
- * decides nothing; search.ts does.
+ * The search problem for one group: its steps, indexed for the search, and which of them have been taken. Known steps
+ * were acknowledged and must appear in the linearization. Open steps may be omitted. There can be thousands of them and
+ * they stay open forever, so they are indexed by the value they write. Steps are taken and undone in stack order. This
+ * file only does bookkeeping; search.ts makes the decisions.
  */
 import type { Value } from '../history/operation.js';
 import { at, groupBy, least, obtain, sortedBy } from '../lists.js';
@@ -19,7 +19,7 @@ export interface Choice {
   readonly urgency?: number;
 }
 
-/** A use by which the open steps of a kind change a key. */
+/** A key access through which the open steps of one kind change a key. */
 interface Giver {
   readonly kind: Entry['kind'];
   readonly use: Use;
@@ -29,17 +29,17 @@ export class Problem {
   /** The known steps in order of their starts. */
   readonly known: readonly Entry[];
   readonly open: readonly Entry[];
-  /** Number of bits that known steps have among them. */
+  /** The number of mask bits that the known steps share. */
   readonly slots: number;
   /** One bit for each open step that is taken. */
   readonly openTaken: Int32Array;
   readonly trail: Entry[] = [];
-  /** Only a register has one: a single key whose steps each make one move, without tally or addition. */
+  /** Set only for a register: a single key whose steps each consist of one move, with no tally or addition. */
   readonly lookahead: Lookahead | undefined;
-  /** The end by which it is plain without a search that there is no order, or Infinity. */
+  /** The end time by which it is evident without a search that no linearization exists, or Infinity. */
   readonly impossibleAt: number = Infinity;
   private readonly givers: readonly Giver[];
-  /** By key, and by the value that they leave. Under undefined are those that compute it. */
+  /** Indexed by key, then by the value written. Writers that compute their value are stored under undefined. */
   private readonly giving = new Map<number, Map<Value | undefined, Giver[]>>();
 
   constructor(
@@ -94,7 +94,7 @@ export class Problem {
     this.count(entry, 1);
   }
 
-  /** Gives back all but the first `depth` steps. */
+  /** Backtracks: undoes all but the first `depth` steps. */
   backTo(depth: number): void {
     while (this.trail.length > depth) this.count(this.trail.pop() as Entry, -1);
   }
@@ -106,7 +106,7 @@ export class Problem {
     flip(this.openTaken, entry.bit);
   }
 
-  /** In a register, the open steps that have begun by `horizon` and leave `value`. */
+  /** In a register, returns the open steps that have started by `horizon` and write `value`. */
   leaving(value: Value, horizon: number): Entry[] {
     const givers = this.giving.get(0)?.get(value) ?? [];
     return givers.map(({ kind }) => nextOf(kind, horizon)).filter((entry) => entry !== undefined);
@@ -123,8 +123,8 @@ export class Problem {
   }
 
   /**
-   * The ways of open steps that can be taken now and give `blocked` steps what they demand, directly or through
-   * other open steps.
+   * Returns the ways of open steps that can be taken now and that satisfy the preconditions of the `blocked` steps,
+   * directly or through other open steps.
    */
   helping(blocked: readonly Entry[], horizon: number, state: State): Choice[] {
     const choices: Choice[] = [];
@@ -172,8 +172,8 @@ function nextOf({ open, taken }: Entry['kind'], horizon: number): Entry | undefi
 }
 
 /**
- * The uses of one way that miss the value which they require. If none does, but the way still cannot run, those
- * that look at their key: they need another value.
+ * Returns the key accesses of one way whose required value is not present. If there are none but the way still cannot
+ * run, returns those that inspect their key, since they need a different value.
  */
 function unmet(uses: readonly Use[], state: State): Use[] {
   const missing = uses.filter(
@@ -185,7 +185,7 @@ function unmet(uses: readonly Use[], state: State): Use[] {
   return first !== undefined && state.after(first.way, first.key) === undefined ? looking : [];
 }
 
-/** Gives steps that are under way at the same time different bits. Returns how many it needed. */
+/** Assigns distinct bits to concurrent steps. Returns the number of bits used. */
 function assignBits(byStart: readonly Entry[], byEnd: readonly Entry[]): number {
   const free: number[] = [];
   let [slots, ended] = [0, 0];
@@ -196,7 +196,7 @@ function assignBits(byStart: readonly Entry[], byEnd: readonly Entry[]): number 
   return slots;
 }
 
-/** The first end of a step that found a value which nobody wrote. */
+/** Returns the earliest end of a step that read a value that was never written. */
 function firstUnwritten(entries: readonly Entry[], initial: Value): number {
   const written = new Map<number, Set<Value | undefined>>();
   for (const { uses } of entries) {

@@ -1,6 +1,7 @@
 /**
- * What can be left out of steps that cannot be ordered, so that the rest still proves it. Every removal is sound:
- * if the rest cannot be ordered, the steps before the removal could not be ordered either.
+ * Reductions for shrinking a counterexample: what can be removed from steps that cannot be linearized so that the rest
+ * is still a proof. Every reduction is sound: if the remaining steps cannot be linearized, neither could the original
+ * ones.
  */
 import type { Value } from '../history/operation.js';
 import { countWhile, groupBy, leastFrom, mostUpTo, obtain, sortedBy } from '../lists.js';
@@ -17,12 +18,12 @@ import {
   writes,
 } from './steps.js';
 
-/** An append is looked for in at most this many values; searching more would take long. */
+/** The maximum number of values that are searched for an appended string. Searching more would be slow. */
 const DEMANDED_MAX = 1_000;
 
 /**
- * The steps that began by `end`. Those that had not ended then become open, or are left out if they change
- * nothing. A history is linearizable only if each of its beginnings is.
+ * Returns the steps that started by `end`. Those that had not ended by then become open, or are dropped if they change
+ * nothing. A history is linearizable only if each of its prefixes is.
  */
 export function beginning(steps: readonly Step[], end: number): Step[] {
   return steps
@@ -30,7 +31,7 @@ export function beginning(steps: readonly Step[], end: number): Step[] {
     .map((step) => (step.end <= end ? step : { ...step, end: Infinity }));
 }
 
-/** True when the step writes something, but only if it finds what it demands. */
+/** True if the step is a conditional write: it writes only if its precondition holds. */
 export function hasDemand({ ways: [way = [], other] }: Step): boolean {
   const demands = way.some(({ requires, excludes, tally, adds, sets }) => {
     return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
@@ -38,7 +39,10 @@ export function hasDemand({ ways: [way = [], other] }: Step): boolean {
   return demands && other === undefined && way.some(writes);
 }
 
-/** The step with its effects but without its demands. An order that meets a demand is also one without it. */
+/**
+ * Returns the step with its effects but without its preconditions. A linearization that satisfies a precondition is
+ * also valid without it.
+ */
 export function effectOf(step: Step): Step {
   const ways = step.ways.map((way) => {
     return way
@@ -51,8 +55,8 @@ export function effectOf(step: Step): Step {
 }
 
 /**
- * The steps without the moves that concern the `dropped` keys. What happens on one key decides nothing on
- * another, once it is known which branch a transaction took. Where that is not known, both are allowed after the
+ * Returns the steps without the moves that involve the `dropped` keys. Once it is known which branch a transaction
+ * took, what happens to one key has no influence on another. Where the branch is unknown, both are allowed after the
  * removal.
  */
 export function withoutKeys(steps: readonly Step[], dropped: ReadonlySet<number>): Step[] {
@@ -65,9 +69,9 @@ export function withoutKeys(steps: readonly Step[], dropped: ReadonlySet<number>
 }
 
 /**
- * The steps without those between places `from` and `to` that change nothing, or whose changes no step can
- * notice. `steps` are in order of their starts. The last write of each value stays even then: readers of the
- * piece want to see where the value came from, and that it was overwritten.
+ * Removes the steps between indices `from` and `to` that change nothing, or whose changes no step can observe. `steps`
+ * must be in start order. The last write of each value is kept regardless, so that a person reading the counterexample
+ * can see where the value came from and that it was overwritten.
  */
 export function withoutUnnoticed(steps: readonly Step[], from: number, to: number): Step[] {
   const left = new Set(steps.filter((step, place) => place < from || place >= to || changesAnything(step)));
@@ -79,23 +83,23 @@ export function withoutUnnoticed(steps: readonly Step[], from: number, to: numbe
       obtain(witnesses, use.key, () => new Witnesses(byKey.get(use.key) ?? [])).mayNotice(use, left)
     );
   };
-  // In order of starts. The removal of a step relies on steps that start after it ended, and those are still
-  // there.
+  // Iterate in start order: the removal of a step relies on steps that start after it ended, and those are still
+  // present.
   for (const step of steps.slice(from, to))
     if (left.has(step) && !usesOf(step).some(isNoticed)) left.delete(step);
   return [...left];
 }
 
-/** Knows which uses of one key could notice a write, and what may have hidden the write from them. */
+/** Determines which accesses to one key could observe a write, and which writes may have hidden it from them. */
 class Witnesses {
-  /** By value, the uses that demand it. */
+  /** The accesses that require each value. */
   private readonly demanding = new Map<Value, Spans>();
-  /** Uses that can tell one value from another without demanding it. */
+  /** Accesses that can distinguish values without requiring a specific one. */
   private readonly onlookers: Spans;
   private readonly noticesAnyAppend: boolean;
-  /** By value, the uses that set it, in order of their ends. */
+  /** The accesses that set each value, ordered by end time. */
   private readonly sources: Map<Value, Use[]>;
-  /** Uses that surely set a value. */
+  /** Accesses that definitely set a value. */
   private readonly setters: Spans;
 
   constructor(uses: readonly Use[]) {
@@ -110,24 +114,24 @@ class Witnesses {
     this.setters = new Spans(uses.filter((use) => use.sets !== undefined && isKnown(use)));
   }
 
-  /** True when any step could notice that a write took effect. In doubt it returns true. */
+  /** True if any step could observe that a write took effect. Conservative: returns true when in doubt. */
   mayNotice({ step, start, end, sets, appends = '' }: Use, left: ReadonlySet<Step>): boolean {
     if (sets === undefined) {
-      // Every later step finds the appended text, unless the value was set anew. Then the append might as well
-      // be missing.
+      // Every later step sees the appended string unless the value was overwritten, in which case the append can be
+      // omitted.
       return (
         appends === '' ||
         this.noticesAnyAppend ||
         [...this.demanding.keys()].some((value) => value?.includes(appends))
       );
     }
-    // Steps that start after this time cannot find what was written, because another write was done since.
+    // Steps that start after this time cannot read the written value, because another write has completed since.
     const hiddenAfter = this.setters.firstEndAfter(end);
     const demanding = this.demanding.get(sets);
     if (this.onlookers.countBetween(start, hiddenAfter) > 0 || demanding?.countBetween(start, hiddenAfter))
       return true;
     if (!demanding?.countAfter(hiddenAfter)) return false;
-    // It stays unless another write of the value is left that ends no earlier and starts in time.
+    // Keep the write unless another write of the value remains that ends no earlier and starts in time.
     const firstEnd = demanding.firstEndAfter(hiddenAfter);
     const other = this.sources.get(sets)?.findLast((each) => {
       return each.end < end || (each.step !== step && left.has(each.step) && each.start <= firstEnd);
@@ -136,13 +140,13 @@ class Witnesses {
   }
 }
 
-/** Stretches of time, sorted to answer questions quickly. Histories are long, and it is asked often. */
+/** A set of time intervals, sorted for fast queries. Histories are long and queries are frequent. */
 export class Spans {
   private readonly byStart: readonly Timed[];
   private readonly byEnd: readonly Timed[];
-  /** For each place in the order of starts, the earliest end from there on. */
+  /** For each index in start order, the earliest end from that index on. */
   private readonly firstEnds: readonly number[];
-  /** For each place in the order of ends, the latest start up to there. */
+  /** For each index in end order, the latest start up to that index. */
   private readonly lastStarts: readonly number[];
 
   constructor(spans: readonly Timed[]) {
@@ -157,7 +161,7 @@ export class Spans {
     return this.byStart.length - this.begunBy(time);
   }
 
-  /** How many touch the time between `from` and the later `to`. */
+  /** How many overlap the interval from `from` to the later time `to`. */
   countBetween(from: number, to: number): number {
     return this.begunBy(to) - this.overBefore(from);
   }
@@ -167,7 +171,7 @@ export class Spans {
     return this.firstEnds[this.begunBy(time)] ?? Infinity;
   }
 
-  /** The latest start of those that were over before `time`. */
+  /** The latest start among those that ended before `time`. */
   lastStartBefore(time: number): number | undefined {
     return this.lastStarts[this.overBefore(time) - 1];
   }

@@ -1,22 +1,22 @@
 /**
- * Searches an order of one group's steps that respects time and meets every demand. It is a depth-first search
- * after Wing and Gong (Testing and Verifying Concurrent Objects, 1993) with Lowe's memory of configurations
- * (Testing for Linearizability, 2017). It takes one step after the other, each before the end of every step
- * not yet taken. These rules keep the search small without losing an order:
+ * Searches for a linearization of one group's steps: an order that respects real time and satisfies every precondition.
+ * It is a depth-first search following Wing and Gong (Testing and Verifying Concurrent Objects, 1993), with Lowe's
+ * memoization of configurations (Testing for Linearizability, 2017). It takes one step at a time, each before the end
+ * of every step not yet taken. These rules prune the search without losing a linearization:
  *
- * - A known step without effect is taken as soon as its demand is met. Taking it early hinders no other step.
- * - Of steps that demand and do the same, the one that ends first is taken first, so a known one before an open one.
- *   In any order two of them can be swapped.
- * - If two configurations differ only in that one has used fewer open steps or met more reads, the other is
- *   dropped.
- * - Of a register more is known: see tighten.ts and lookahead.ts.
+ * - A known step without effect is taken as soon as its precondition holds. Taking it early blocks no other step.
+ * - Among steps with identical preconditions and effects, the one that ends first is taken first, so a known one comes
+ *   before an open one. Any two of them can be swapped in a linearization.
+ * - If two configurations differ only in that one has used fewer open steps or satisfied more reads, the other is
+ *   dominated and is dropped.
+ * - A register allows further pruning: see tighten.ts and lookahead.ts.
  *
- * A narrow search takes an open step only where it gives a blocked step what that demands. In a register without
- * appends this loses no order: an open step can be moved back to where it is first noticed, or be left out.
- * Elsewhere it is a guess, like taking steps in the order of their revisions. These guesses are nearly always
- * right and leave few choices. But if they find no order, that proves nothing, so a full search follows.
+ * A narrow search takes an open step only where that satisfies the precondition of a blocked step. In a register
+ * without appends this loses no linearization: an open step can be postponed to where it is first observed, or be
+ * omitted. Elsewhere it is a heuristic, as is taking steps in revision order. These heuristics are nearly always right
+ * and leave few choices. But if they find no linearization, that proves nothing, so a full search follows.
  *
- * The search has no clock. The caller's budget says when to stop.
+ * The search has no clock. The caller's budget determines when it stops.
  */
 import { at, least } from '../lists.js';
 import type { Entry } from './lookahead.js';
@@ -25,7 +25,7 @@ import { Seen } from './seen.js';
 import { State } from './state.js';
 import { isKnown } from './steps.js';
 
-/** Asked once for each configuration. Returns false to stop the search. */
+/** Called once for each configuration. Returns false to stop the search. */
 export interface Budget {
   spend(): boolean;
 }
@@ -33,15 +33,15 @@ export interface Budget {
 export interface Verdict {
   readonly answer: 'yes' | 'no' | 'stopped';
   /**
-   * With 'no', the earliest end that no order gets past. Undefined for a register, whose search gives up on an
-   * order before it gets there.
+   * With 'no', the earliest end time that no linearization gets past. Undefined for a register, whose search prunes a
+   * path before it gets that far.
    */
   readonly notReached?: number | undefined;
 }
 
 /**
- * Searches an order. `variant` selects which of several equally sound guesses to follow first. The same variant
- * always searches in the same way. With an even one, a narrow search comes before the full one.
+ * Searches for a linearization. `variant` selects which of several equally sound heuristic orders to try first; the
+ * search is deterministic for a given variant. With an even variant, a narrow search precedes the full one.
  */
 export function search(problem: Problem, budget: Budget, variant = 0): Verdict {
   const { impossibleAt, lookahead } = problem;
@@ -61,12 +61,12 @@ interface Frame {
   readonly underWay: readonly Entry[];
   /** The first end among these. Steps that start by then can be taken. */
   readonly horizon: number;
-  /** Marks of the problem and of the state. */
+  /** Backtracking positions in the problem and in the state. */
   readonly depth: number;
   readonly mark: number;
   /** The choices that are not tried yet, the most promising one last. */
   choices: Choice[];
-  /** False until the other open steps were offered, which come after these choices. */
+  /** False until the remaining open steps have been added as choices. They are tried after the current choices. */
   isOffered: boolean;
 }
 
@@ -74,8 +74,8 @@ class Search {
   private readonly state: State;
   private readonly seen: Seen;
   /**
-   * The description for Seen. Key: the number of steps begun, the state, and a mask of the writes under way.
-   * Burden: masks of the reads under way and of the open steps used.
+   * The encoded configuration for the visited set. Its key is the number of steps started, the state, and a mask of the
+   * in-flight writes. Its cost bits are the masks of the in-flight reads and of the open steps used.
    */
   private readonly words: Int32Array;
   private readonly slotWords: number;
@@ -113,7 +113,7 @@ class Search {
       const before = at(state.values, 0);
       if (!state.run(way)) continue;
       const value = at(state.values, 0);
-      // An open step that changes nothing, or nothing that a step could notice, might as well be missing.
+      // An open step that changes nothing, or nothing that a step could observe, can be omitted.
       if (!isKnown(entry) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(value))) continue;
       if (!this.budget.spend() || this.seen.full || state.full) return { answer: 'stopped' };
       const next = this.take(entry, frame);
@@ -138,7 +138,7 @@ class Search {
     return this.settle(left, begun);
   }
 
-  /** Takes all known steps without effect whose demands are met, and lets further steps begin. */
+  /** Takes all known steps without effect whose preconditions hold, and admits the steps that can now start. */
   private settle(left: readonly Entry[], begun: number): Frame {
     const { problem, state } = this;
     const underWay: Entry[] = [];
@@ -174,8 +174,8 @@ class Search {
   }
 
   /**
-   * Offers the known steps that may come next, of each kind the one that ends first. In a register it also offers
-   * the open steps that leave what the first step to end is waiting for, after the known ones that do.
+   * Adds as choices the known steps that may come next: of each kind, the one that ends first. In a register it also
+   * adds the open steps that write the value required by the first step to end, after the known steps that do so.
    */
   private offerKnown(frame: Frame): Frame {
     const { problem } = this;
@@ -200,8 +200,8 @@ class Search {
   }
 
   /**
-   * Offers a step that has one way, with the rank at which it is needed. That is a guess which decides only what is
-   * tried first, so each variant adds other small numbers to it.
+   * Adds a step that has one way as a choice, with the rank at which it is needed. The rank is a heuristic that only
+   * determines what is tried first, so each variant perturbs it by different small amounts.
    */
   private offer(choices: Choice[], entry: Entry, rank: number): void {
     const { variant } = this;

@@ -1,30 +1,30 @@
 /**
- * The configurations that a search has visited. Each has an exact key (a few words) and a burden (a set of
- * bits). Of two configurations with the same key, the one whose burden is a subset of the other's can do
- * everything that the other can. So a configuration is new only if none with a smaller burden was there
- * before. A hard search visits millions, so they are stored as words, not as objects.
+ * The set of configurations that a search has visited (memoization with dominance). Each has an exact key (a few words)
+ * and a cost (a set of bits). Of two configurations with the same key, the one whose cost bits are a subset of the
+ * other's dominates it: it can do everything the other can. So a configuration is new only if none that dominates it
+ * has been visited. A hard search visits millions, so they are stored as 32-bit words, not as objects.
  */
 
 /** The largest number of words, 4 bytes each. */
 const WORDS_MAX = 2 ** 26;
 
 export class Seen {
-  /** By the hash of a key, where the last configuration with that hash begins. */
+  /** Maps the hash of a key to the offset of the last configuration with that hash. */
   private readonly heads = new Map<number, number>();
-  /** Before the words of a configuration stands the place of the previous one with its hash, or 0. */
+  /** Each configuration is preceded by the offset of the previous one with the same hash, or 0. */
   private words = new Int32Array(0);
   private used = 0;
 
   constructor(private readonly keyWords: number) {}
 
-  /** True when there is no more room. The search then has to stop. */
+  /** True if the memory limit has been reached. The search must then stop. */
   get full(): boolean {
     return this.words.length > WORDS_MAX;
   }
 
   /**
-   * Adds a configuration, given as its key and its burden in one array. Returns false when one that is at
-   * least as good was there before.
+   * Adds a configuration, given as its key followed by its cost bits. Returns false if an equal or dominating one has
+   * already been visited.
    */
   add(configuration: Int32Array): boolean {
     const { keyWords, words } = this;

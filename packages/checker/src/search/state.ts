@@ -1,9 +1,9 @@
 /**
- * The values of all keys of a group. Runs ways on them, and takes them back.
+ * The model state of a search: the values of all keys in a group. It executes ways on them, and can undo them.
  *
- * Two states have the same number exactly when all their values are equal. The number is the root of a tree
- * over the keys, in which every node numbers the pair below it (hash consing). Changing a key renames only the
- * nodes above it. So a change costs the logarithm of the number of keys.
+ * Two states have the same number exactly when all their values are equal. The number is the root of a binary tree over
+ * the keys, in which every node interns the pair of its children (hash consing). Changing a key renumbers only its
+ * ancestors, so the cost of a change is logarithmic in the number of keys.
  */
 import type { Compare, Value } from '../history/operation.js';
 import { compareBytes, integerOf } from '../history/text.js';
@@ -24,7 +24,7 @@ export class State {
   private readonly nodes: Int32Array;
   private readonly numbers = new Map<Value | number, number>();
   private characters = 0;
-  /** Keys whose nodes are not renamed yet. */
+  /** Keys whose nodes have not been renumbered yet. */
   private readonly stale: number[];
 
   constructor(keys: number, initial: Value) {
@@ -33,7 +33,7 @@ export class State {
     this.stale = [...this.values.keys()];
   }
 
-  /** Runs `way` if all its demands are met. Otherwise it does nothing and returns false. */
+  /** Executes `way` if all its preconditions hold. Otherwise it changes nothing and returns false. */
   run(way: Way): boolean {
     const { mark } = this;
     for (const move of way) {
@@ -52,7 +52,7 @@ export class State {
     return value;
   }
 
-  /** A mark to return to. It grows with every change. */
+  /** The current position in the undo log, for `backTo()`. It grows with every change. */
   get mark(): number {
     return this.undo.length;
   }
@@ -99,7 +99,7 @@ export class State {
     return true;
   }
 
-  /** A compare whose answer is open may go either way. */
+  /** A compare whose result is undetermined may count as either true or false. */
   private mayHold({ compares, least, most }: Tally): boolean {
     let [sure, possible] = [0, 0];
     for (const { key, compare } of compares) {
@@ -124,13 +124,13 @@ export class State {
 }
 
 /**
- * Says whether `compare` holds for a key with this value. The numbers of an existing key are unknown, except
- * that all but the lease are at least 1. Returns undefined when that leaves the answer open.
+ * Evaluates `compare` for a key with this value. The numeric fields of an existing key are unknown, except that all but
+ * the lease are at least 1. Returns undefined if that leaves the result undetermined.
  */
 function holds(compare: Compare, value: Value): boolean | undefined {
   if (compare.target === 'exists') return (value !== null) === compare.exists;
   const { comparison } = compare;
-  /** `order` is below 0 when what the key has is less than the operand. */
+  /** `order` is negative if the key's value or number is less than the operand. */
   const fits = (order: number) =>
     comparison === '<' ? order < 0 : comparison === '>' ? order > 0 : (order === 0) === (comparison === '=');
   if (compare.target === 'value') {

@@ -1,7 +1,8 @@
 /**
- * A step: what an operation demands of a group of keys at one moment, and what it does to them. Keys are places
- * in their group. Most groups have one key, and most steps one move. partition.ts makes steps; state.ts runs
- * them.
+ * The data model of the search. A step is one operation's atomic preconditions and effects on a group of keys. It is
+ * known if the operation was acknowledged, and otherwise open. A step has one or more ways (alternative executions),
+ * each a sequence of moves (elementary checks and writes). Keys are identified by their index in the group. Most groups
+ * have one key, and most steps one move. partition.ts creates steps; state.ts executes them.
  */
 import type { Compare, Value } from '../history/operation.js';
 import { distinct } from '../lists.js';
@@ -15,23 +16,23 @@ export interface Timed {
 export interface Step extends Timed {
   /** Index of the operation in the history. */
   readonly operation: number;
-  /** The revision that the client was told. The search tries this place first, and others after it. */
+  /** The revision returned to the client. The search tries the position that it implies first, then others. */
   readonly revision: number | undefined;
   /** The ways in which it may have taken effect. Several only for an open transaction. */
   readonly ways: readonly Way[];
 }
 
-/** Moves are done one after the other, and each sees what the ones before left. */
+/** Moves are executed in order, and each sees the effects of the preceding ones. */
 export type Way = readonly Move[];
 
-/** Demands, then effects. Fields that do not apply are undefined. */
+/** Preconditions, followed by effects. Fields that do not apply are undefined. */
 export interface Move {
   key: number;
   /** The value must be this one. */
   requires: Value | undefined;
   /** The value must not be this one. */
   excludes: Value | undefined;
-  /** A demand that no single value expresses. It has its own keys. */
+  /** A precondition that cannot be expressed by a single value. It has its own keys. */
   tally: Tally | undefined;
   /** The value becomes this one. With `adds`, the sum must be this one. */
   sets: Value | undefined;
@@ -41,14 +42,14 @@ export interface Move {
   adds: string | undefined;
 }
 
-/** Of these compares, from `least` to `most` must hold. */
+/** Requires that between `least` and `most` of these compares hold. */
 export interface Tally {
   readonly compares: readonly { readonly key: number; readonly compare: Compare }[];
   readonly least: number;
   readonly most: number;
 }
 
-/** All moves have all fields, which keeps the search quick. */
+/** Creates a move with every field present. A uniform object shape keeps the search fast. */
 export function makeMove(
   key: number,
   { requires, excludes, tally, sets, appends, adds }: Partial<Move>,
@@ -64,7 +65,7 @@ export function writes({ sets, appends, adds }: Move): boolean {
   return sets !== undefined || (appends ?? adds) !== undefined;
 }
 
-/** True when the move can leave another value than it found. A swap of a value for itself cannot. */
+/** True if the move can change the value. Swapping a value for itself does not. */
 export function changes(move: Move): boolean {
   return move.sets === undefined ? writes(move) : move.sets !== move.requires;
 }
@@ -82,18 +83,18 @@ export function keysOf(steps: readonly Step[]): number[] {
 }
 
 /**
- * All that one way of a step does with one key, as if it were one move. It demands what must be there before
- * the way, and leaves what is there after it. A value that depends on the one before counts as appending ''.
- * `adds` is there if the way writes the key by additions alone.
+ * The net access of one way of a step to one key, summarized as a single move: what it requires before the way runs,
+ * and what it leaves afterward. A value that depends on the previous one is represented as appending ''. `adds` is set
+ * if the way writes the key only by additions.
  */
 export interface Use extends Move, Timed {
   readonly step: Step;
   readonly way: Way;
-  /** True when it can tell values apart in another way than by `requires`. */
+  /** True if it can distinguish values by some means other than `requires`. */
   looks: boolean;
 }
 
-/** One use for each way of the step and each key of that way. */
+/** Returns one access for each way of the step and each key of that way. */
 export function usesOf(step: Step): Use[] {
   const uses: Use[] = [];
   for (const way of step.ways) {

@@ -1,26 +1,24 @@
 /**
- * Makes the steps of a register easier to search. Values that no step compares with cannot be told apart, so they
- * all become one. And the times of steps are narrowed where a value can have only one source. If a single step
- * can have set a value that other steps demand, then:
+ * Preprocesses the steps of a register to make the search cheaper. Values that no step compares against are
+ * indistinguishable, so they are merged into one. The time intervals of steps are narrowed where a value has only one
+ * possible source. If only one step can have set a value that other steps require, then:
  *
- * - The source took effect before each of them, even if its outcome is unknown. So it ends when the first of
- *   them ends.
+ * - The source took effect before each of them, even if its outcome is unknown. So it ends when the first of them ends.
  * - None of them took effect before the source. So they start when it starts.
- * - At most one of them can set another value, and it comes last.
- * - The value is present from the first end among all these steps until the last start. Any step that shows
- *   another value comes before or after that time (the zones of Gibbons and Korach, Testing Shared Memories,
- *   1997).
+ * - At most one of them can set a different value, and it comes last.
+ * - The value is present from the first end among all these steps until the last start. Any step that shows a different
+ *   value comes before or after that interval (the zones of Gibbons and Korach, Testing Shared Memories, 1997).
  *
- * The narrowed steps can be ordered exactly when the original ones can. Most histories write each value once,
- * and then little is left to search.
+ * The narrowed steps can be linearized exactly when the original ones can. Most histories write each value once, which
+ * leaves little to search.
  */
 import type { Value } from '../history/operation.js';
 import { at, countWhile, least, most, obtain, sortedBy } from '../lists.js';
 import { changes, isKnown, makeMove, type Move, type Step } from './steps.js';
 
-/** Limits how often a value is looked at again, on average. More would do no harm. */
+/** Limits how often a value is revisited, on average. More visits would do no harm. */
 const LOOKS_PER_STEP = 20;
-/** Stands for all values that no step compares with. Half a surrogate pair is no value (text.ts). */
+/** Represents all values that no step compares against. A lone surrogate is never a real value (text.ts). */
 const UNSEEN = '\ud800';
 
 /** A step whose times are being narrowed. */
@@ -34,11 +32,11 @@ interface Span {
 interface Place {
   readonly value: Value;
   readonly sources: Span[];
-  /** Steps that surely took effect and demand the value. */
+  /** Steps that definitely took effect and require the value. */
   readonly demanders: Span[];
 }
 
-/** Returns the simpler steps, or undefined when they cannot be ordered. */
+/** Returns the simplified steps, or undefined if they cannot be linearized. */
 export function tighten(steps: readonly Step[], initial: Value): readonly Step[] | undefined {
   const spans = steps.map((step) => ({
     step,
@@ -55,7 +53,7 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
   const simpler: Step[] = [];
   for (const { step, move, start, end } of spans) {
     const isUnseen = move.sets !== undefined && !compared.has(move.sets);
-    // No step could notice such an open step.
+    // No step could observe such an open step.
     if (isUnseen && end === Infinity && !hasExclusions) continue;
     const ways = isUnseen ? [[makeMove(0, { ...move, sets: UNSEEN })]] : step.ways;
     simpler.push({ start, end, operation: step.operation, revision: step.revision, ways });
@@ -63,7 +61,7 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
   return simpler;
 }
 
-/** Narrows the spans. Returns false when they cannot be ordered. */
+/** Narrows the spans. Returns false if they cannot be linearized. */
 function narrowAll(spans: readonly Span[], initial: Value): boolean {
   const byStart = sortedBy(spans, ({ start }) => start);
   const byEnd = sortedBy(spans.filter(isKnown), ({ end }) => end);
@@ -78,7 +76,7 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
   const waiting = new Set(places.values());
   let isPossible = true;
 
-  /** Limits a span to the time from `start` to `end`, and marks the values that this concerns. */
+  /** Clamps a span to the interval from `start` to `end`, and queues the affected values for another visit. */
   function limit(span: Span, start: number, end: number): void {
     if (start <= span.start && span.end <= end) return;
     const { requires, sets } = span.move;
@@ -90,7 +88,7 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
     if (span.start > span.end) isPossible = false;
   }
 
-  /** Narrows the steps around a value that has one source. No `source`: the key begins with it. */
+  /** Narrows the steps around a value that has one source. If `source` is undefined, it is the key's initial value. */
   function narrow({ value, sources: [source], demanders }: Place): void {
     if (source !== undefined) {
       limit(
@@ -128,7 +126,9 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
   return isPossible;
 }
 
-/** Of spans that are sorted by their original starts or ends, those that have it between two times. */
+/**
+ * Given spans sorted by their original start or end, returns those for which that time lies between `from` and `to`.
+ */
 function between(sorted: readonly Span[], side: 'start' | 'end', from: number, to: number): readonly Span[] {
   if (from >= to) return [];
   return sorted.slice(

@@ -1,9 +1,9 @@
 /**
- * Keeps the client connected. Opens links, chooses the one in use (the leader's, if it can be reached), and
- * replaces a link whose replica is gone, silent or of no use.
+ * Connection management and failover. Opens links, selects the active one (the leader's, if it is reachable), and
+ * replaces a link whose replica is down, unresponsive or making no progress.
  *
- * There is at most one link per address. A link that was replaced stays open until its last answer has
- * arrived. Time passes only through tick(). What becomes of operations is decided by the Sender.
+ * There is at most one link per address. A replaced link stays open until its last response has arrived. Time advances
+ * only through tick(). The Sender decides what happens to operations.
  */
 import {
   type ErrorCode,
@@ -20,43 +20,43 @@ import { Roster } from './roster.js';
 
 export interface ConnectorHost {
   /**
-   * Called when `link` takes the place of the one in use. `overtake`: also send on it what is unanswered on other
-   * links.
+   * Called when `link` becomes the active link. `overtake`: also resend on it the requests that are outstanding on
+   * other links.
    */
   linkReady(link: Link, overtake: boolean): void;
   /** Called when the link broke. Its outstanding requests will not be answered. */
   linkLost(link: Link): void;
   answered(link: Link, requestId: number, response: Response): void;
   watchTold(link: Link, watchId: number, message: WatchMessage): void;
-  /** Called when another cluster has taken the place of this client's. */
+  /** Called when another cluster has replaced this client's cluster. */
   displaced(error: KvdError): void;
 }
 
 export interface ConnectorOptions {
   readonly endpoints: readonly string[];
   readonly name: string;
-  /** Returns the token to show; empty: none. */
+  /** Returns the token to authenticate with, or an empty string for none. */
   readonly token?: () => string;
   readonly handshakeTimeoutMs: number;
   readonly openSocket: OpenSocket;
   readonly random: () => number;
 }
 
-/** While one address does not answer, the next is tried after this time. */
+/** If an address has not responded after this delay, the next one is dialed as well. */
 const DIAL_STAGGER_MS = 300;
 const DIALS_MAX = 3;
-/** A replica that gives no useful answer for this time is left for another. Doubled with every change. */
+/** The client fails over if a replica gives no useful response for this long. Doubles with each failover. */
 const USELESS_MS = 1_500;
 const USELESS_DOUBLINGS_MAX = 3;
-/** A replica that has answered nothing but "unavailable" for this time may be cut off from the others. */
+/** A replica that has responded only with "unavailable" for this long may be partitioned from the others. */
 const REFUSING_MS = 500;
-/** How long a replica that was left is not chosen again. */
+/** How long a replica is avoided after the client has failed over from it. */
 const AVOID_MS = 1_000;
-/** Ticks that are further apart mean that this process was held up. */
+/** A longer gap between ticks means that this process was stalled. */
 export const HELD_UP_MS = 250;
 
 export class Connector implements SenderHost<Link> {
-  /** The link in use. */
+  /** The active link. */
   current: Link | null = null;
   clusterId = '';
   readonly roster: Roster;
@@ -76,18 +76,18 @@ export class Connector implements SenderHost<Link> {
     this.roster = new Roster(options.endpoints, options.random);
   }
 
-  /** No two requests of a client have the same id, whatever link they go on. */
+  /** Request ids are unique across all links of a client. */
   nextRequestId(): number {
     return ++this.lastRequestId;
   }
 
-  /** True when ticks are not needed: the link in use is the only one, and needs no ping. */
+  /** True when no ticks are needed: the active link is the only one, and needs no ping. */
   get settled(): boolean {
     if (this.current === null) return this.links.size === 0;
     return this.links.size === 1 && !this.current.isSilent(this.now());
   }
 
-  /** To be called when ticks begin again after a pause. */
+  /** Must be called when ticks resume after a pause. */
   startTicking(): void {
     this.tickedMs = this.now();
   }
@@ -98,7 +98,7 @@ export class Connector implements SenderHost<Link> {
     const heldUp = nowMs - this.tickedMs > HELD_UP_MS;
     this.tickedMs = nowMs;
     for (const link of this.links.values()) {
-      // This process did not listen, so silence says nothing about the replica.
+      // This process was not reading its sockets, so the silence is no evidence against the replica.
       if (heldUp) link.hear(nowMs);
       else if (!link.checkLife(nowMs, () => this.nextRequestId())) {
         this.roster.avoid(link.address, nowMs, AVOID_MS * 2);
@@ -114,8 +114,8 @@ export class Connector implements SenderHost<Link> {
   }
 
   /**
-   * `link` has refused a request. Closes it if the program's token is no longer the one that it has shown, and returns
-   * whether it did.
+   * Handles the rejection of a request on `link`. Closes the link if the application's token has changed since the link
+   * authenticated, and returns whether it did.
    */
   refused(link: Link, code: ErrorCode): boolean {
     if (!this.leave(link, code)) this.useful(link, this.now());
@@ -127,8 +127,9 @@ export class Connector implements SenderHost<Link> {
   }
 
   /**
-   * Returns whether `code` says that the replica cannot help at the moment. If so, changes to another one: at once if
-   * the fault is certainly its own, else if it has refused for a while.
+   * Returns whether `code` means that the replica cannot serve requests at the moment. If so, fails over to another
+   * replica: immediately if the fault is definitely local to this one, otherwise once it has rejected requests for a
+   * while.
    */
   leave(link: Link, code: ErrorCode): boolean {
     const ownFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
@@ -138,13 +139,13 @@ export class Connector implements SenderHost<Link> {
     return true;
   }
 
-  /** `link` gave a useful answer. */
+  /** Records a useful response on `link`. */
   useful(link: Link, nowMs: number): void {
     link.usefulMs = nowMs;
     this.rotations = 0;
   }
 
-  /** Is the first look-up of some replica's name still under way? */
+  /** True while the first DNS lookup of some replica's host name is in progress. */
   get isLookingUp(): boolean {
     const errors = this.roster.errors();
     return [...this.links.values()].some(
@@ -189,7 +190,7 @@ export class Connector implements SenderHost<Link> {
     this.rotate(link, nowMs);
   }
 
-  /** Changes to another replica if there is one, over a link that is already open if possible. */
+  /** Fails over to another replica if there is one, reusing an open link if possible. */
   private rotate(from: Link, nowMs: number): void {
     this.roster.avoid(from.address, nowMs, AVOID_MS);
     for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
@@ -220,7 +221,10 @@ export class Connector implements SenderHost<Link> {
     );
   }
 
-  /** The program's present token; empty: none. An error: the function for it returned something else. */
+  /**
+   * Returns the application's current token (empty for none), or an error if the token callback did not return a valid
+   * one.
+   */
   private presentToken(): string | KvdError {
     try {
       return this.options.token?.() ?? '';
@@ -234,7 +238,7 @@ export class Connector implements SenderHost<Link> {
   private onWelcome(link: Link, welcome: Welcome): void {
     if (this.links.get(link.address) !== link) return;
     if (this.clusterId === '') this.clusterId = welcome.clusterId;
-    // The link was opened before the client knew which cluster is its own.
+    // The link was opened before the client learned its cluster id.
     if (welcome.clusterId !== '' && welcome.clusterId !== this.clusterId) {
       const message = `${link.address} belongs to cluster ${welcome.clusterId}, not ${this.clusterId}`;
       this.drop(link, new KvdError('KVD_WRONG_CLUSTER', message), true);
@@ -243,7 +247,7 @@ export class Connector implements SenderHost<Link> {
     const first = link.welcome === null;
     link.welcome = welcome;
     if (first) this.roster.succeeded(link.address, welcome.clusterId === this.clusterId);
-    // A replica that is not in use may know an older leader than the client does.
+    // A replica other than the active one may report an outdated leader.
     if (this.current === null || link === this.current || link.leads) this.roster.learn(welcome);
     if (first && this.current === null) this.use(link, true);
     else if (first && link.purpose === 'rotate') this.use(link, true);
@@ -258,7 +262,7 @@ export class Connector implements SenderHost<Link> {
     this.followLeader(this.now());
   }
 
-  /** Closes a link. `failed`: the link broke or was refused, and the client did not want it closed. */
+  /** Closes a link. `failed`: the link broke or was refused, as opposed to being closed on purpose. */
   private drop(link: Link, error: KvdError, failed: boolean): void {
     if (this.links.get(link.address) !== link) return;
     this.links.delete(link.address);

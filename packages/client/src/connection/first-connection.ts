@@ -1,31 +1,31 @@
-/** Waits until a new client is connected, or certainly cannot be. */
+/** Waits until a new client is connected or has definitely failed to connect. */
 import { type ErrorCode, KvdError, type Welcome, withCause } from '@kvd/protocol';
 import type { ClientSocketOptions } from '@kvd/socket';
 import { type Connector, HELD_UP_MS } from './connector.js';
 import type { OpenSocket } from './link.js';
 
 const LOOK_EVERY_MS = 5;
-/** With these codes a replica refuses a client for good. */
+/** Error codes with which a replica rejects a client permanently. */
 const REFUSALS: readonly (ErrorCode | undefined)[] = [
   'KVD_WRONG_CLUSTER',
   'KVD_PROTOCOL_VERSION',
   'KVD_UNAUTHENTICATED',
-  // The port takes only TLS.
+  // The port requires TLS.
   'KVD_BAD_REQUEST',
 ];
 
 export interface FirstConnectionOptions {
   readonly timeoutMs: number;
-  /** Does the time that a slow name service takes count toward the time-out? */
+  /** Whether time spent in slow DNS lookups counts toward the timeout. */
   readonly countsLookups: boolean;
-  /** Is it over as soon as every endpoint has failed once? */
+  /** Whether to give up as soon as every endpoint has failed once. */
   readonly failsFast: boolean;
   readonly signal: AbortSignal | undefined;
 }
 
 /**
- * Resolves when a replica has welcomed the client. The connector needs ticks meanwhile.
- * @throws KvdError KVD_UNAVAILABLE: none has in time. One of REFUSALS: all refused the client.
+ * Resolves when the handshake with a replica has completed. The connector must be ticked in the meantime.
+ * @throws KvdError KVD_UNAVAILABLE: no handshake completed in time. One of REFUSALS: all replicas rejected the client.
  *   KVD_CLOSED: the signal fired.
  */
 export async function firstConnection(
@@ -39,7 +39,7 @@ export async function firstConnection(
     if (signal?.aborted)
       throw withCause(new KvdError('KVD_CLOSED', 'aborted while connecting'), signal.reason);
     const nowMs = now();
-    // After a pause of this process, the answers of that time are still unread.
+    // After this process was stalled, the responses that arrived during the stall are still unread.
     if (nowMs - lastMs > HELD_UP_MS || (!countsLookups && connector.isLookingUp))
       deadlineMs += nowMs - lastMs;
     lastMs = nowMs;
@@ -83,17 +83,18 @@ function failureOf(
   return new KvdError(code, `${text} (${details.join('; ')})${hint}`, 'not-done');
 }
 
-/** An endpoint that is silent for longer does not hold up the program. */
+/** How long to wait for the other endpoints, so that an unresponsive one does not delay the application. */
 const OTHERS_SILENT_MS = 300;
 
 /**
- * Looks whether the endpoints that a new client was given belong to one cluster. A replica that lost its disk may have
- * founded another one at the address of a member.
+ * Checks that the endpoints given to a new client belong to one cluster. A replica that lost its disk may have
+ * bootstrapped a new cluster at the address of a member.
  *
- * Asks the endpoints that are no members of the cluster whose replica is in use. Usually there are
- * none. Warns of an endpoint that merely belongs to another cluster.
+ * Contacts only the endpoints that are not members of the active replica's cluster; usually there are none. An endpoint
+ * that merely belongs to another cluster causes a warning.
  *
- * @throws KvdError KVD_WRONG_CLUSTER: another cluster has a member at its address, or more of the endpoints
+ * @throws KvdError KVD_WRONG_CLUSTER: another cluster lists the active replica's address as a member, or most of the
+ *   endpoints belong to another cluster
  */
 async function refuseOtherCluster({ current, options: given }: Connector): Promise<void> {
   if (!current?.welcome) return;
@@ -115,7 +116,7 @@ async function refuseOtherCluster({ current, options: given }: Connector): Promi
   process.emitWarning(message);
 }
 
-/** Resolves with undefined when there is none. */
+/** Resolves with the endpoint's welcome message, or with undefined if none arrives. */
 function welcomeOf(
   endpoint: string,
   openSocket: OpenSocket,

@@ -1,11 +1,11 @@
 /**
- * One connection to one replica: which requests on it are unanswered, and whether the replica is alive.
- * connector.ts opens links and chooses the one in use.
+ * A connection to one replica. Tracks its outstanding requests and checks the replica's liveness with pings.
+ * connector.ts opens links and selects the active one.
  */
 import type { Line, Operation, WatchMessage, WatchRequest, Welcome } from '@kvd/protocol';
 import { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from '@kvd/socket';
 
-/** Opens a connection to a replica. Tests give one of their own. */
+/** Opens a connection to a replica. Tests inject their own. */
 export type OpenSocket = (
   address: string,
   options: ClientSocketOptions,
@@ -17,23 +17,23 @@ export type OpenSocket = (
 export const openSocket: OpenSocket = (address, options, events) =>
   new ClientSocket(address, options, events);
 
-/** Receives the messages to one watch. */
+/** Receives the messages of one watch. */
 export interface WatchTarget {
   onMessage(message: WatchMessage): void;
 }
 
-/** A replica that is silent for this time, with requests unanswered, is sent a ping. */
+/** A replica that is silent for this long while requests are outstanding is pinged. */
 const SILENT_MS = 500;
-/** A replica that does not answer a ping in this time is taken for dead. */
+/** A replica that does not answer a ping within this time is considered dead. */
 const PING_MS = 1_000;
 /**
- * SILENT_MS when only watches are open. An idle watch gets a progress message every five seconds, so three are
- * missing then.
+ * Replaces SILENT_MS when only watches are open. An idle watch receives a progress message every five seconds, so this
+ * allows for three missed messages.
  */
 const WATCH_SILENT_MS = 15_000;
 /**
- * Key that a ping reads. The read is stale, so that a replica without a quorum answers it, too. The key need
- * not exist.
+ * The key that a ping reads. The read is stale, so that even a replica without a quorum answers it. The key need not
+ * exist.
  */
 const PING_KEY = new Uint8Array([0]);
 
@@ -41,11 +41,11 @@ export class Link implements Line {
   readonly outstanding = new Map<number, Operation>();
   readonly watches = new Map<number, WatchTarget>();
   welcome: Welcome | null = null;
-  /** When anything was received last. */
+  /** When anything was last received. */
   private heardMs: number;
-  /** When the last useful answer came, or waiting for one began. */
+  /** When the last useful response arrived, or when waiting for one began. */
   usefulMs: number;
-  /** When the unanswered ping was sent; null: there is none. */
+  /** When the outstanding ping was sent, or null if there is none. */
   private askedMs: number | null = null;
   private socket: ReturnType<OpenSocket> | null = null;
 
@@ -54,7 +54,7 @@ export class Link implements Line {
     /** Why the link was opened. */
     readonly purpose: 'any' | 'leader' | 'rotate',
     readonly openedMs: number,
-    /** The token that the link shows; empty: none. */
+    /** The token that the link authenticates with, or empty for none. */
     readonly token = '',
   ) {
     this.heardMs = openedMs;
@@ -97,21 +97,21 @@ export class Link implements Line {
   }
 
   /**
-   * Notes that a long message is arriving. It takes time on a slow line, and the answer to a ping waits behind
-   * it.
+   * Records that a large message is being received. That takes time on a slow network link, and the response to a ping
+   * is queued behind it.
    */
   onMoving(nowMs: number): void {
     this.hear(nowMs);
     this.usefulMs = nowMs;
   }
 
-  /** The watch that a message is for; undefined when the program has closed it. */
+  /** Returns the watch that a message is for, or undefined if the application has closed it. */
   takeWatchMessage(watchId: number, nowMs: number): WatchTarget | undefined {
     this.hear(nowMs);
     return this.watches.get(watchId);
   }
 
-  /** Has the replica been silent for so long that it should be sent a ping? */
+  /** Whether the replica has been silent long enough to be pinged. */
   isSilent(nowMs: number): boolean {
     return this.askedMs !== null || nowMs - this.heardMs >= this.silenceMs;
   }
@@ -144,7 +144,7 @@ export class Link implements Line {
     await this.socket?.gone;
   }
 
-  /** How long the replica may be silent. No limit while nothing is expected of it. */
+  /** How long the replica may be silent. Unlimited while no message is expected from it. */
   private get silenceMs(): number {
     if (this.welcome === null) return Number.POSITIVE_INFINITY;
     if (this.outstanding.size > 0) return SILENT_MS;

@@ -1,6 +1,6 @@
 /**
- * Connects a client to one replica through a Unix socket or a named pipe. All requests go that way: the replica
- * passes on what others have to answer, so the client needs neither their addresses nor TLS.
+ * Connects a client to one replica through a Unix socket or a named pipe. All requests use that connection: the replica
+ * forwards those that other replicas must handle, so the client needs neither their addresses nor TLS.
  */
 import type { Welcome } from '@kvd/protocol';
 import { ClientSocket } from '@kvd/socket';
@@ -9,12 +9,12 @@ import { KvdClient } from '../client.js';
 import type { ConnectOptions } from '../options.js';
 import type { OpenSocket } from './link.js';
 
-/** The address of the replica in messages. It is never dialled. */
+/** The placeholder address of the replica in error messages. It is never dialed. */
 const ADDRESS = 'own-replica:1';
 
 /**
- * As connect(). `pathOf` returns the path of the pipe for each new connection. `kvd/replica` uses it.
- * @throws KvdError KVD_BAD_REQUEST: an option is unknown, not valid, or says where the cluster is
+ * Like connect(). `pathOf` returns the path of the pipe for each new connection. Used by `kvd/replica`.
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, or specifies the location of the cluster
  */
 export async function connectByPipe(
   options: Omit<ConnectOptions, 'endpoints' | 'tls'>,
@@ -31,7 +31,7 @@ export async function connectByPipe(
   return KvdClient.connect({ ...options, endpoints: ADDRESS }, openSocket);
 }
 
-/** The client looks for the members that a welcome names. */
+/** Hides the other members, because the client would try to connect to those listed in a welcome message. */
 function withoutOthers(welcome: Welcome, address: string): Welcome {
   return { ...welcome, members: [{ id: welcome.replicaId, address }] };
 }

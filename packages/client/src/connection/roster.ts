@@ -1,18 +1,18 @@
 /**
- * Addresses of replicas: those given to connect() and those learned from replicas. Decides which address to
- * try next, which to leave alone for a while, and whether another cluster has taken the place of this
- * client's. Opens no connections.
+ * The list of replica addresses: those passed to connect() and those discovered from replicas. Decides which address to
+ * try next, which to back off from, and whether another cluster has replaced this client's cluster. Opens no
+ * connections.
  */
 import { KvdError, type Welcome } from '@kvd/protocol';
 
 const BACK_OFF_MS_MIN = 50;
 const BACK_OFF_MS_MAX = 5_000;
 /**
- * Time for which the last result of an address counts. While the client looks for a replica, it asks again
- * sooner.
+ * How long the last result for an address stays valid. While the client is searching for a replica, it retries sooner
+ * than this.
  */
 const FRESH_MS = 30_000;
-/** If only another cluster answers for this time, this client's own counts as gone. */
+/** If only another cluster responds for this long, this client's cluster is considered gone. */
 const DISPLACED_MS = 10_000;
 
 interface Standing {
@@ -28,12 +28,13 @@ export class Roster {
   private leaderId = 0;
   private readonly standings = new Map<string, Standing>();
   /**
-   * Addresses where a replica of this client's cluster has answered. Members may know it by another address.
+   * Addresses at which a replica of this client's cluster has responded. The membership may list that replica under
+   * another address.
    */
   private readonly homes = new Set<string>();
   /**
-   * Since when another cluster answers at one of our addresses while ours answers at none; null: this is not
-   * the case.
+   * Since when another cluster has been responding at one of our addresses while ours has responded at none. Null if
+   * that is not the case.
    */
   private displacedSinceMs: number | null = null;
 
@@ -42,7 +43,7 @@ export class Roster {
     private readonly random: () => number,
   ) {}
 
-  /** Takes over what a replica says about members and leader. */
+  /** Updates the members and the leader from a replica's welcome message. */
   learn(welcome: Welcome): void {
     this.leaderId = welcome.leaderId;
     if (welcome.members.length > 0) this.members = new Map(welcome.members.map((m) => [m.id, m.address]));
@@ -56,7 +57,8 @@ export class Roster {
   }
 
   /**
-   * The address to try next: the leader's, else one that was given, else a member's. Null when all must wait.
+   * Returns the address to try next: the leader's, else a configured endpoint, else a member's. Returns null if all are
+   * in backoff.
    */
   pick(nowMs: number, except: (address: string) => boolean): string | null {
     let best: string | null = null;
@@ -86,13 +88,13 @@ export class Roster {
     this.avoid(address, nowMs, backOffMs * (0.5 + this.random() / 2));
   }
 
-  /** Called when a replica answers at the address but is of no use at the moment. */
+  /** Called when the replica at the address responds but cannot serve requests at the moment. */
   avoid(address: string, nowMs: number, forMs: number): void {
     const standing = this.standing(address);
     standing.avoidUntilMs = Math.max(standing.avoidUntilMs, nowMs + forMs);
   }
 
-  /** `isOurs`: the replica belongs to this client's cluster. One that is new may belong to no cluster yet. */
+  /** `isOurs`: the replica belongs to this client's cluster. A new replica may not belong to any cluster yet. */
   succeeded(address: string, isOurs: boolean): void {
     this.standings.delete(address);
     if (!isOurs) return;
@@ -101,10 +103,10 @@ export class Roster {
   }
 
   /**
-   * Has another cluster taken the place of this client's? Certainly, if it answers at the addresses of most
-   * members: the others are no majority. It counts as well if ours has answered nowhere for DISPLACED_MS,
-   * because a smaller cluster may have replaced a larger one. A replica of another cluster at an address that
-   * was never ours says nothing.
+   * Returns whether another cluster has replaced this client's cluster. That is certain if it responds at the addresses
+   * of most members, since the rest cannot form a majority. It is also assumed if our cluster has not responded
+   * anywhere for DISPLACED_MS, because a smaller cluster may have replaced a larger one. A replica of another cluster
+   * at an address that was never ours is ignored.
    */
   isDisplaced(nowMs: number): boolean {
     const members = [...this.members.values()];
@@ -116,7 +118,7 @@ export class Roster {
     return this.displacedSinceMs !== null && nowMs - this.displacedSinceMs >= DISPLACED_MS;
   }
 
-  /** Why a replica of another cluster was refused, if that is what one of the addresses did last. */
+  /** The wrong-cluster error of an address, if that was the last result for any of them. */
   get intruder(): Error | null {
     return [...this.standings.values()].map(({ error }) => error).find(isForeign) ?? null;
   }

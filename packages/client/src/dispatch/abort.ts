@@ -1,6 +1,6 @@
 /**
- * Shares one listener on an AbortSignal among all that wait for it. A program may pass the same signal to a
- * thousand operations, and Node.js warns of a leak from the eleventh listener on.
+ * Shares one AbortSignal listener among all waiters. An application may pass the same signal to a thousand operations,
+ * and Node.js warns of a leak at the eleventh listener.
  */
 const waiting = new WeakMap<AbortSignal, Set<() => void>>();
 
@@ -12,13 +12,13 @@ export function onAbort(signal: AbortSignal, task: () => void): () => void {
   tasks.add(task);
   return () => {
     if (!tasks.delete(task) || tasks.size > 0) return;
-    // A listener left on a long-lived signal would keep alive every signal that AbortSignal.any() made of it.
+    // A listener left on a long-lived signal would keep alive every signal that AbortSignal.any() derived from it.
     signal.removeEventListener('abort', run);
     waiting.delete(signal);
   };
 }
 
-/** Did the signal fire because of a time-out, as AbortSignal.timeout() does? */
+/** Whether the signal fired because of a timeout, as with AbortSignal.timeout(). */
 export function isTimeout({ reason }: AbortSignal): boolean {
   return reason instanceof Error && reason.name === 'TimeoutError';
 }

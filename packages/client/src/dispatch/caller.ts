@@ -1,6 +1,6 @@
 /**
- * Makes operations for the other parts of the client: encodes commands, checks options and fills in defaults. Tells
- * tracers of each operation, and gives errors the stack of the program.
+ * Creates operations for the rest of the client: encodes commands, validates options and fills in defaults. Publishes
+ * each operation on the tracing channel, and gives errors the application's stack trace.
  */
 import { tracingChannel } from 'node:diagnostics_channel';
 import {
@@ -30,28 +30,28 @@ export type NumberedCommand = WithoutOrigin<
   Extract<Command, { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' }>
 >;
 
-/** Commands that may be applied twice. */
+/** Idempotent commands, which may safely be applied twice. */
 export type RepeatableCommand = Extract<
   Command,
   { type: 'lease-keep-alive' | 'compact' | 'outcome' | 'keyed-outcome' }
 >;
 
-/** What the tracing channel `kvd:request` tells of an operation. Node.js adds `result` or `error`. */
+/** What the tracing channel `kvd:request` publishes about an operation. Node.js adds `result` or `error`. */
 export interface TracedRequest {
   /** Such as put, get, delete, txn, scan (for each page) or lease-grant. */
   readonly operation: string;
-  /** The key, or the first one of a range, as text. */
+  /** The key, or the first key of a range, as a string. */
   readonly key: string | undefined;
-  /** HOST:PORT of the replica that is asked; at the end, of the one that was asked last. */
+  /** HOST:PORT of the replica that receives the request; on completion, of the last replica tried. */
   endpoint: string | undefined;
 }
 
 const requests = tracingChannel<TracedRequest>('kvd:request');
 
 export class Caller {
-  /** True while a traced call begins. The operations that it is made of are not traced again. */
+  /** True while a traced call is starting, so that its nested operations are not traced again. */
   private isTracing = false;
-  /** The number of mutations under way that began before finishWrites(). */
+  /** The number of in-flight mutations that began before finishWrites(). */
   private writing = 0;
   /** Set by finishWrites(). */
   private onWritten: (() => void) | null = null;
@@ -62,8 +62,8 @@ export class Caller {
   ) {}
 
   /**
-   * Encodes the command at once, so that a bad one is refused at the call, and the caller may change its
-   * arrays afterwards.
+   * Encodes the command immediately, so that an invalid one is rejected at the call, and the caller may modify its
+   * arrays afterward.
    */
   mutate<T>(
     command: NumberedCommand,
@@ -91,8 +91,9 @@ export class Caller {
   }
 
   /**
-   * Does the task within the time that the options give. Resolves with what `interpret` returns for the answer.
-   * `kept`: the conditions and bounds among the options that the task keeps. `name` is for tracers and messages.
+   * Runs the task within the timeout given by the options. Resolves with what `interpret` returns for the response. The
+   * fourth parameter lists the condition and bound options that the task honors. `name` is used in traces and error
+   * messages.
    */
   submit<T>(
     task: Task,
@@ -135,7 +136,7 @@ export class Caller {
     return this.trace(name, key, () => new Promise<T>(begin));
   }
 
-  /** Runs a call, and tells of it on the tracing channel if anybody listens. */
+  /** Runs a call, and publishes it on the tracing channel if there are subscribers. */
   trace<T>(operation: string, key: Bytes | undefined, call: () => Promise<T>): Promise<T> {
     if (this.isTracing || !requests.hasSubscribers) return call();
     const { connector } = this.dispatcher;
@@ -153,7 +154,7 @@ export class Caller {
     }, request);
   }
 
-  /** Resolves when the mutations that are under way now have ended. Call it once. */
+  /** Resolves when the mutations that are currently in flight have completed. Call it only once. */
   finishWrites(): Promise<void> {
     return new Promise((resolve) => {
       this.onWritten = resolve;
@@ -167,8 +168,9 @@ export class Caller {
 }
 
 /**
- * Rejects with an error that was made where an answer arrived. Its stack is taken again once the promise of the call
- * follows this one, because V8 then lists the functions that await it. Calls that succeed pay nothing for this.
+ * Rejects with an error that was created in a response handler. Its stack trace is captured again once the call's
+ * promise is chained to this one, because V8 then lists the functions that await it. Successful calls pay nothing for
+ * this.
  */
 async function withProgramStack(error: Error): Promise<never> {
   await new Promise<void>((resolve) => queueMicrotask(resolve));
@@ -188,7 +190,10 @@ function encoded(command: Command): Uint8Array {
   }
 }
 
-/** The command passed encodeCommand(), so it is valid. A replica that calls it bad does not know it yet. */
+/**
+ * The command passed encodeCommand(), so it is valid. A replica that rejects it as a bad request is too old to support
+ * it.
+ */
 export function refuseOlder(error: unknown): never {
   if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST') throw error;
   const message = 'the replica has an older version that does not know this request; nothing was done';

@@ -1,6 +1,6 @@
 /**
- * Runs the Sender of `@kvd/protocol`, which leads every operation to its answer, on real connections and in real time.
- * One timer serves all operations; watches (watch-manager.ts) share it and the links.
+ * Drives the Sender of `@kvd/protocol`, the state machine that sends and retries every operation, with real connections
+ * and a real clock. One timer serves all operations; watches (watch-manager.ts) share that timer and the links.
  */
 import {
   type ErrorCode,
@@ -23,11 +23,11 @@ export type DispatcherOptions = ConnectorOptions & Omit<SenderOptions, 'controlT
 
 const SWEEP_MS = 25;
 /**
- * Time for an attempt to open a session or to keep it alive. It is short because the replica does not repeat
- * the attempt when the leader is lost. A new attempt costs at most a session that nobody uses.
+ * The timeout of one attempt to open a session or keep it alive. It is short because the replica does not retry the
+ * attempt when the leader is lost. A new attempt costs at most one unused session.
  */
 const CONTROL_TIMEOUT_MS = 1_500;
-/** How long close() waits until the session is closed, which only saves the cluster some room. */
+/** How long close() waits for the session to close. Closing it only saves the cluster some space. */
 const GOODBYE_MS = 250;
 
 export class Dispatcher {
@@ -88,8 +88,9 @@ export class Dispatcher {
   }
 
   /**
-   * Sends the operation as soon as the bounds allow, and again until it is answered or its time is over.
-   * @throws KvdError KVD_CLOSED: the client or the signal is over. KVD_OVERLOADED: too many are waiting.
+   * Sends the operation as soon as the in-flight limits allow, and retries until it gets a response or times out.
+   * @throws KvdError KVD_CLOSED: the client is closed or the signal has fired. KVD_OVERLOADED: too many operations are
+   *   queued.
    */
   begin(operation: Operation, signal: AbortSignal | undefined): void {
     if (this.over.aborted) throw this.refusal();
@@ -110,22 +111,22 @@ export class Dispatcher {
     }
   }
 
-  /** Called when the cluster has told the outcome of a mutation. */
+  /** Called when the cluster has reported the outcome of a mutation. */
   resolved(session: SessionId, sequence: number): void {
     if (this.sender.session?.id === session) this.sender.session.resolved(sequence);
   }
 
   /**
-   * Rejects everything under way and releases all sockets and timers. Closes the session if that is quick. A
-   * session with an operation whose outcome is unknown is left open, because the program may still ask about
-   * it.
+   * Rejects all pending operations and releases all sockets and timers. Closes the session if that can be done quickly.
+   * A session that has an operation with an unknown outcome is left open, because the application may still query that
+   * outcome.
    */
   close(): Promise<void> {
     this.closing ??= this.shutDown();
     return this.closing;
   }
 
-  /** Fires when the client can do nothing any more. Its reason is the error that all operations end with. */
+  /** Fires when the client is no longer usable. Its reason is the error with which all operations fail. */
   get over(): AbortSignal {
     return this.end.signal;
   }
@@ -135,13 +136,11 @@ export class Dispatcher {
     await new Promise<void>((resolve) => this.sender.closeSession(this.now(), GOODBYE_MS, resolve));
     this.stopSweeper();
     await this.connector.close();
-    // Operations that just ended may lead to others, which end here with their timers.
+    // Operations that just failed may trigger others, which fail here along with their timers.
     await new Promise((resolve) => setImmediate(resolve));
   }
 
-  /**
-   * Ends everything under way with this error, and refuses all that comes later. Further calls do nothing.
-   */
+  /** Fails all pending operations with this error, and rejects all later ones. Further calls do nothing. */
   private endAll(code: ErrorCode, message: string): void {
     if (this.over.aborted) return;
     clearInterval(this.keeper);
@@ -173,7 +172,7 @@ export class Dispatcher {
     void this.close();
   }
 
-  // Time
+  // Timers
 
   /** `dial`: connect at once, not at the next sweep. */
   private startSweeper(dial = true): void {
@@ -190,7 +189,8 @@ export class Dispatcher {
 
   private sweep(): void {
     const nowMs = this.now();
-    // After the sockets were read: if this process was held up, answers that came in time are waiting there.
+    // Run after the sockets have been read: if this process was stalled, responses that arrived in time are still
+    // waiting there.
     if (nowMs >= this.nextWakeMs) setImmediate(() => this.wake(nowMs));
     this.watches.tick();
     const wanted = !this.sender.isIdle || this.connecting || this.watches.isWaiting;
@@ -203,7 +203,7 @@ export class Dispatcher {
     this.sender.wake(nowMs, this.whyNotConnected());
   }
 
-  /** For the message of an operation whose time ends without a connection. */
+  /** Builds the error message for an operation that times out without a connection. */
   private whyNotConnected(): string {
     const { roster, current } = this.connector;
     const failures = current === null ? [...roster.errors().values()] : [];

@@ -1,4 +1,7 @@
-/** `kv.group(name)`: who is there. Each member has a key `kvd/group/NAME/ID` (membership.ts). */
+/**
+ * Group membership (presence, service discovery): `kv.group(name)`. Each member has a key `kvd/group/NAME/ID`
+ * (membership.ts).
+ */
 import { randomBytes } from 'node:crypto';
 import { type Bytes, ownedBytes } from '../bytes.js';
 import { bad, checkObject } from '../checks.js';
@@ -9,9 +12,9 @@ import { Membership } from './membership.js';
 import { observeRange } from './observe-range.js';
 
 export interface JoinOptions extends MutationOptions {
-  /** What others see of this member, such as its address. Default: empty. */
+  /** Data that this member publishes to the others, such as its address. Default: empty. */
   readonly value?: Bytes;
-  /** Time in ms after which a member that is gone has left. Default: 10,000. */
+  /** The TTL in ms, after which an unreachable member is removed from the group. Default: 10,000. */
   readonly ttlMs?: number;
 }
 
@@ -36,8 +39,8 @@ export class Group {
   }
 
   /**
-   * Becomes a member, until leave() is called or the client is closed. A member that was paused for longer than ttlMs, or
-   * cut off, enters again by itself.
+   * Joins the group until leave() is called or the client is closed. A member that was paused or partitioned for longer
+   * than ttlMs rejoins automatically.
    */
   async join(options: JoinOptions = {}): Promise<Membership> {
     const { value = '', ttlMs = TTL_MS, ...rest } = checkObject('options', options);
@@ -59,15 +62,15 @@ export class Group {
   }
 
   /**
-   * Yields all members, and again when they change. A slow reader gets the latest list, not every one. Ends without an
-   * error when the signal fires or the client is closed.
+   * Yields the member list, and again whenever it changes. A slow reader gets the latest list, not every intermediate
+   * one. Ends without an error when the signal fires or the client is closed.
    */
   observe(options: OperationOptions = {}): AsyncIterableIterator<Member[]> {
     return observeRange(this.parts, this.prefix, (entries) => this.toMembers(entries), options);
   }
 
   private toMembers(entries: readonly Entry[]): Member[] {
-    // A key without a lease was put back by a restore, and nobody keeps it alive.
+    // A key without a lease was recreated by a restore, and no client keeps it alive.
     const own = entries.filter(({ key, lease }) => lease !== 0 && ID.test(key.slice(this.prefix.length)));
     return own
       .sort((a, b) => a.createRevision - b.createRevision)

@@ -1,11 +1,11 @@
 /**
- * One who is in a group: a key with a lease that is kept alive.
+ * One member of a group: a key attached to a lease that is kept alive.
  *
- * Rule: the key is there as long as the member's process lives and reaches the cluster, and it is gone after ttlMs
- *   otherwise.
- * Why it holds: the key belongs to the lease, which ends by itself. A member that finds its lease lost or its key
- *   deleted, as after a pause, enters again under the same id and with another lease. A late write with the old lease
- *   is refused, or takes the key away with that lease, which the member notices, too.
+ * Rule: the key exists as long as the member's process is alive and can reach the cluster. Otherwise it is deleted
+ *   after ttlMs.
+ * Why it holds: the key is attached to the lease, which expires on its own. A member that finds its lease lost or its
+ *   key deleted, as after a pause, rejoins under the same id with a new lease. A delayed write with the old lease is
+ *   either rejected, or causes the key to be deleted with that lease, which the member also notices.
  * The tests that catch a violation: groups.test.ts, whose members are killed and paused, and membership.test.ts.
  */
 import { checkOptions, ERRORS, KvdError, type TxnOperation } from '@kvd/protocol';
@@ -24,25 +24,25 @@ export interface MembershipPlace {
   readonly key: string;
   readonly value: Bytes;
   readonly ttlMs: number;
-  /** Operations to do in the same transaction, each time the member enters. */
+  /** Additional operations to run in the same transaction, each time the member joins. */
   readonly beside?: readonly TxnOperation[];
-  /** Called after each entry, with its revision. The member is in when this resolves. */
+  /** Called after each join, with its revision. The join is complete when this resolves. */
   readonly onEntered?: (revision: number, options: OperationOptions) => Promise<void>;
 }
 
-/** This client's place in a group. It lasts until leave(), or until the client is closed. */
+/** This client's membership in a group. It lasts until leave() is called or the client is closed. */
 export class Membership {
-  /** Names this member in members(). It stays the same when the member enters again. */
+  /** Identifies this member in members(). It stays the same when the member rejoins. */
   readonly id: string;
   /**
-   * Fires when the member cannot enter again: it lost the right to, another cluster took the place of this one, or the
-   * client was closed. Its reason is the KvdError.
+   * Fires when the member cannot rejoin: it lost the permission, another cluster replaced this one, or the client was
+   * closed. Its reason is the KvdError.
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   /** Fires when the member has left. */
   private readonly left = new AbortController();
-  /** The leases that the key may have, the latest at the end. */
+  /** The leases that the key may be attached to, newest last. */
   private leases: readonly Lease[] = [];
   private readonly keep: () => void;
 
@@ -55,13 +55,13 @@ export class Membership {
     this.keep = parts.belongings.add(async () => {
       this.end(new KvdError('KVD_CLOSED', 'the client was closed'));
       const ended = this.endLeases(GOODBYE);
-      // Without a client, leave() can do no more.
+      // Once the client is closed, leave() has nothing left to do.
       this.leases = [];
       await ended.catch(() => undefined);
     });
   }
 
-  /** @internal Resolves when the member is in. */
+  /** @internal Resolves when the member has joined. */
   static async enter(parts: Parts, place: MembershipPlace, options: MutationOptions): Promise<Membership> {
     const member = new Membership(parts, place);
     try {
@@ -75,7 +75,7 @@ export class Membership {
     }
   }
 
-  /** Leaves the group. If that fails it can be called again; in any case the key is gone after ttlMs. */
+  /** Leaves the group. If that fails, it can be called again; in any case the key is deleted after ttlMs. */
   async leave(options?: MutationOptions): Promise<void> {
     checkOptions(options);
     this.left.abort();
@@ -83,11 +83,11 @@ export class Membership {
     await this.endLeases(options);
   }
 
-  /** Takes a lease and writes the key. Resolves with the revision that did. */
+  /** Grants a lease and writes the key. Resolves with the revision of the write. */
   private async enterOnce(options: MutationOptions): Promise<number> {
     const { key, value, ttlMs, beside = [] } = this.place;
     const lease = await this.parts.leases.grant({ ...options, ttlMs, keepAlive: true });
-    // From now on leave() ends this lease. So if the key is under way, it is deleted or refused.
+    // From now on leave() revokes this lease, so an in-flight write of the key is either undone or rejected.
     this.leases = [...this.leases, lease];
     try {
       if (this.left.signal.aborted) throw new KvdError('KVD_CLOSED', 'left before it was in');
@@ -103,7 +103,7 @@ export class Membership {
     }
   }
 
-  /** Deletes the key, whichever of the leases it has. */
+  /** Revokes all leases, which deletes the key whichever of them it is attached to. */
   private async endLeases(options: MutationOptions | undefined): Promise<void> {
     const end = async (lease: Lease): Promise<void> => {
       lease.stopKeepAlive();
@@ -117,7 +117,7 @@ export class Membership {
     await Promise.all(this.leases.map(end));
   }
 
-  /** Enters again whenever the key is gone. */
+  /** Rejoins whenever the key disappears. */
   private async stay(entered: number): Promise<void> {
     const { signal } = this.left;
     let revision = entered;
@@ -140,7 +140,7 @@ export class Membership {
       for await (const event of parts.watch({ key: place.key, fromRevision: revision + 1, signal }))
         if (event.type === 'delete') return;
     } catch {
-      // Compacted, or worse. To enter again is right in any case, or tells why it is not possible.
+      // Compacted, or a more serious error. Rejoining is correct in any case, or reveals why it is impossible.
       await sleep(PAUSE_MS, undefined, { signal }).catch(() => undefined);
     }
   }

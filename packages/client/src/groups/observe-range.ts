@@ -1,4 +1,4 @@
-/** Yields what a prefix holds, and again whenever that changes. Only the latest is kept for a slow reader. */
+/** Yields the contents of a prefix, and again whenever they change. A slow reader gets only the latest state. */
 import { checkOptions, KvdError } from '@kvd/protocol';
 import { checkObject, checkSignal } from '../checks.js';
 import { isTimeout, onAbort } from '../dispatch/abort.js';

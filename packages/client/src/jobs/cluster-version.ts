@@ -1,19 +1,19 @@
-/** What a client knows of the cluster version. The version never falls, so what is known is a lower bound. */
+/** The client's cache of the cluster version. The version never decreases, so the cached value is a lower bound. */
 import { KvdError, LEVEL } from '@kvd/protocol';
 import { type Caller, refuseOlder, unexpected } from '../dispatch/caller.js';
 import type { OperationOptions } from '../options.js';
 
-/** While the cluster is being upgraded, refreshIfStale() asks at most this often. */
+/** While the cluster is being upgraded, refreshIfStale() queries it at most this often. */
 const REFRESH_MS = 1_000;
 
 export class ClusterVersion {
-  /** 0: the version is below 7, the first that can be asked for, or nobody has asked yet. */
+  /** 0: the version has not been queried yet, or is below 7, the first that supports the query. */
   known = 0;
   private askedMs = Number.NEGATIVE_INFINITY;
 
   constructor(private readonly caller: Caller) {}
 
-  /** Asks the leader, unless the cluster already has the highest version that this client knows. */
+  /** Queries the leader, unless the cluster already has the highest version that this client supports. */
   async refresh(options: OperationOptions): Promise<void> {
     if (this.known >= LEVEL) return;
     this.askedMs = performance.now();
@@ -34,7 +34,7 @@ export class ClusterVersion {
     }
   }
 
-  /** As refresh(), but rate-limited, and it never rejects: the known version is still true. */
+  /** Like refresh(), but rate-limited. Never rejects, because the cached version remains a valid lower bound. */
   async refreshIfStale(options: OperationOptions): Promise<void> {
     if (performance.now() - this.askedMs >= REFRESH_MS) await this.refresh(options).catch(() => undefined);
   }

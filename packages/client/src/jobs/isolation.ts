@@ -1,10 +1,10 @@
 /**
- * Lets isolated jobs of this process run one at a time. The cluster gives such a job to an idle worker, but it cannot know
- * that workers of several queues share a process, and would crash together.
+ * Runs the isolated jobs of this process one at a time. The cluster dispatches such a job to an idle worker, but it
+ * cannot know that workers of several queues share a process and would crash together.
  */
 import { pause } from './persist.js';
 
-/** One isolated job may be waiting for the result of another one, so the wait must end. */
+/** The wait is bounded, because one isolated job may be waiting for the result of another. */
 const WAIT_MS_MAX = 60_000;
 
 let last: Promise<unknown> = Promise.resolve();

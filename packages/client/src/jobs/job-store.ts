@@ -1,8 +1,9 @@
 /**
- * Reads and writes what is kept of a job between attempts: its progress and the results of its steps
- * (docs/internals/JOBS.md, "Keys"). Values are JSON text here, so a handler cannot change them.
+ * Reads and writes the state of a job that persists between attempts: its progress and the results of its steps
+ * (docs/internals/JOBS.md, "Keys"). Values are held as JSON text, so a handler cannot mutate them.
  *
- * From cluster version 7 on, each step is a key of its own. Below it, all steps are in the key `notes/ID`, with the progress.
+ * From cluster version 7 on, each step has its own key. Before that, all steps are stored in the key `notes/ID`, with
+ * the progress.
  */
 import {
   ifWhole,
@@ -21,7 +22,7 @@ import { membersIn } from './job-view.js';
 import type { Operations } from './operations.js';
 import { persist, PRESENT } from './persist.js';
 
-/** The notes as a replica delivers them with a job. */
+/** The job's stored progress and steps, as a replica delivers them with the job. */
 interface Notes {
   readonly progress: string | undefined;
   /** The steps in `notes/ID`, and those with keys of their own unless `stepsOmitted` is set. */
@@ -35,7 +36,7 @@ export interface JobStoreContext {
   readonly kv: Operations;
   readonly keys: QueueKeys;
   readonly clusterVersion: number;
-  /** Its signal ends all retries. */
+  /** The worker session. Its signal aborts all retries. */
   readonly shift: { readonly signal: AbortSignal };
 }
 
@@ -43,7 +44,7 @@ export interface JobStoreContext {
 type StepResults = ReadonlyMap<string, string>;
 
 export class JobStore {
-  /** The number of writes that have not ended. */
+  /** The number of writes that have not completed. */
   pendingWrites = 0;
   private lastWrite: Promise<unknown> = Promise.resolve();
   private readonly notes: Notes;
@@ -55,7 +56,7 @@ export class JobStore {
   /** The progress that is waiting to be written. A later report replaces it. */
   private nextProgress: { json: string; readonly written: Promise<void> } | undefined;
 
-  /** `commit` does operations if the worker still has the job, and throws otherwise. */
+  /** `commit` applies operations if the worker still holds the job, and throws otherwise. */
   constructor(
     private readonly context: JobStoreContext,
     private readonly id: string,
@@ -67,7 +68,7 @@ export class JobStore {
     this.storedProgress = this.notes.progress;
   }
 
-  /** Is there no room for another step? */
+  /** Whether the job has reached the maximum number of steps. */
   get isFull(): boolean {
     return this.stepKeys >= JOB_STEPS_MAX;
   }
@@ -83,7 +84,7 @@ export class JobStore {
   /** The steps in `notes/ID`. */
   async loadInlineSteps(): Promise<StepResults> {
     const read = this.inlineSteps ?? (await persist(() => this.readInlineSteps(), this.context.shift.signal));
-    // A write may have ended meanwhile.
+    // A write may have completed in the meantime.
     this.inlineSteps ??= read;
     return this.inlineSteps;
   }
@@ -95,7 +96,7 @@ export class JobStore {
   saveSteps(steps: StepResults): Promise<void> {
     return this.enqueue(async () => {
       const { keys, clusterVersion } = this.context;
-      // A job that has step keys proves that the cluster has them.
+      // A job that has step keys proves that the cluster supports them.
       if (clusterVersion < STRICT_QUEUES_LEVEL && this.stepKeys === 0)
         return this.writeNotes(this.storedProgress, steps);
       if (this.stepKeys + steps.size > JOB_STEPS_MAX) throw tooManySteps();
@@ -126,12 +127,12 @@ export class JobStore {
     return next.written;
   }
 
-  /** Resolves when the writes that were begun so far have ended, however they did. */
+  /** Resolves when all writes started so far have settled. */
   async flush(): Promise<void> {
     await this.lastWrite;
   }
 
-  /** Writes go one at a time, because each depends on what the one before has stored. */
+  /** Writes are serialized, because each depends on what the previous one stored. */
   private enqueue(write: () => Promise<void>): Promise<void> {
     this.pendingWrites += 1;
     const written = this.lastWrite.then(write).finally(() => {

@@ -1,4 +1,4 @@
-/** Jobs and schedules as anybody sees them. */
+/** Read-only views of jobs and schedules, and helpers that parse their stored records. */
 import { isUtf8 } from 'node:buffer';
 import {
   dataIn,
@@ -18,23 +18,23 @@ export interface JobView<Data = unknown> {
   readonly id: string;
   readonly state: JobState;
   readonly data: Jsonified<Data>;
-  /** How many attempts have begun, and how many there are at most. */
+  /** The number of attempts started so far, and the maximum. */
   readonly attempt: number;
   readonly attempts: number;
-  /** What the worker has said with setProgress(). */
+  /** What the worker reported with setProgress(). */
   readonly progress?: unknown;
   /** What the handler returned. */
   readonly result?: unknown;
   /** What the last attempt threw. */
   readonly error?: string;
-  /** Times in ms since 1970. Missing: it is not known, or not yet. */
+  /** Times in ms since 1970. Missing if unknown or not yet reached. */
   readonly addedMs?: number;
   /** When the last attempt began, or a delayed job may begin. */
   readonly startMs?: number;
   readonly endMs?: number;
   /** The data as it was sent. */
   readonly text: () => string;
-  /** All of this as JSON, in which no number is rounded. */
+  /** The whole view as JSON, with no number rounded. */
   readonly json: () => string;
 }
 
@@ -48,11 +48,14 @@ export interface Schedule<Data = unknown> {
   readonly nextMs: number | null;
   /** Why its latest run added no job, such as `quota-exceeded`. Missing: it did add one. */
   readonly skipped?: SkipReason;
-  /** All of this as JSON, in which no number is rounded. */
+  /** The whole view as JSON, with no number rounded. */
   readonly json: () => string;
 }
 
-/** Reads JSON. The methods `json` and `others` are not shown when the value is printed or compared. */
+/**
+ * Parses JSON. The methods `json` and `others` are non-enumerable, so they do not appear when the value is printed or
+ * compared.
+ */
 export function withJson<View>(json: string, others: PropertyDescriptorMap = {}): View {
   return Object.defineProperties(JSON.parse(json) as View, { json: { value: () => json }, ...others });
 }
@@ -61,7 +64,10 @@ export function viewOf<Data>(job: StoredJob): JobView<Data> {
   return withJson(jobJson(job), { text: { value: () => dataIn(job.record).text } });
 }
 
-/** The id at the end of a key. Null: no job or schedule can have it, so the key was written by hand. */
+/**
+ * Returns the id at the end of a key, or null if it is not a valid job or schedule id, which means that the key was
+ * written by hand.
+ */
 export function idIn({ key, keyBytes }: Entry, prefix: string): string | null {
   const id = key.slice(prefix.length);
   const isId = /^\P{Cc}+$/u.test(id) && Buffer.byteLength(id) <= JOB_ID_BYTES_MAX && isUtf8(keyBytes);
@@ -73,12 +79,15 @@ export function membersIn(entry: Entry | undefined): ReadonlyMap<string, string>
   return jsonMembers(entry?.text() ?? '');
 }
 
-/** A field that is a whole number from 0. Anything else counts as 0. */
+/** Returns a field that is a non-negative integer. Any other value counts as 0. */
 export function wholeIn(members: ReadonlyMap<string, string>, name: string): number {
   return Number(ifWhole(members.get(name)) ?? 0);
 }
 
-/** Reads the value of a key of a queue. @throws KvdError KVD_BAD_REQUEST: somebody has changed it by hand */
+/**
+ * Parses the value of a queue key.
+ * @throws KvdError KVD_BAD_REQUEST: the value was edited by hand
+ */
 export function recordIn<T extends object>({
   key,
   value,

@@ -1,4 +1,4 @@
-/** A job while a worker has it. */
+/** A running job, as passed to the handler: steps, progress, completion and release. */
 import {
   afterFailure,
   countedAttempt,
@@ -34,35 +34,35 @@ import { Steps } from './steps.js';
 import type { Together } from './together.js';
 import { warn } from './warn.js';
 
-/** What a job needs of its worker. */
+/** What a job needs from its worker. */
 export interface Employer {
   readonly kv: Operations;
   readonly keys: QueueKeys;
   readonly shift: Shift;
-  /** True: the cluster leaves it to clients who does a job. */
+  /** True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. */
   readonly isOld: boolean;
-  /** The cluster has at least this version. 0: it is below 7. It may rise while a job runs. */
+  /** A lower bound of the cluster version, or 0 if it is below 7. It may increase while a job runs. */
   readonly clusterVersion: number;
   readonly version: ClusterVersion;
-  /** How long jobs of the queue are kept unless they say so themselves. */
+  /** How long finished jobs of the queue are retained, unless a job has its own setting. */
   readonly keepMs: number;
   readonly ends: Together;
 }
 
 export interface ReleaseOptions {
-  /** The job does not begin again before this time in ms has passed. Default: 0. */
+  /** The job is not restarted until this many ms have passed. Default: 0. */
   readonly delayMs?: number | undefined;
 }
 
 export class Job<Data = unknown> {
   readonly id: string;
-  /** The data as JSON holds it: a `Date` that was added is a string here. */
+  /** The data after a JSON round trip: a `Date` that was added is a string here. */
   readonly data: Jsonified<Data>;
-  /** The number of this attempt, from 1 on. */
+  /** The number of this attempt, starting at 1. */
   readonly attempt: number;
-  /** @internal The worker has nothing to do with it any more. */
+  /** @internal The worker no longer holds the job. */
   isOver = false;
-  /** @internal It is on its way to its end. */
+  /** @internal The transaction that ends the worker's hold on the job is in flight. */
   isLeaving = false;
   private readonly stopped = new AbortController();
   /** Ends the wait for the handler. */
@@ -71,7 +71,7 @@ export class Job<Data = unknown> {
   private leaving: Promise<unknown> = Promise.resolve();
   private readonly store: JobStore;
   private steps: Steps | undefined;
-  /** Why no further attempt could succeed. */
+  /** An error that makes any further attempt pointless. */
   private fatal: KvdError | undefined;
   private hasWarnedOfProgress = false;
 
@@ -91,25 +91,29 @@ export class Job<Data = unknown> {
     );
   }
 
-  /** Fires when the job was cancelled, its time is over, somebody else may have it, or the worker waits no longer. */
+  /**
+   * Fires when the job was cancelled, the attempt timed out, another worker may have taken the job over, or the worker
+   * has stopped waiting for it.
+   */
   get signal(): AbortSignal {
     return this.stopped.signal;
   }
 
-  /** The data as it was sent: JSON, whose numbers may be longer than those of JavaScript. */
+  /** The data as it was sent: JSON text, whose numbers may exceed the precision of JavaScript. */
   text(): string {
     return dataIn(this.given.record).text;
   }
 
   /**
-   * Does a part of the job once. Its result is stored as JSON, and every attempt gets its own copy of that: a `Date`
-   * becomes a string, and `undefined` becomes `null`. Calls with the same name are numbered in call order, except that the
-   * call after one that threw is its retry. `task` may run again if the process died before its result was stored, so
-   * give other systems `job.id` and the name of the step.
+   * Runs a durable step: a part of the job whose result is stored, so that later attempts do not repeat it. The result
+   * is stored as JSON, and every attempt gets its own copy of it: a `Date` becomes a string, and `undefined` becomes
+   * `null`. Calls with the same name are numbered in call order, except that the call after one that threw is its
+   * retry. `task` may run again if the process died before its result was stored, so pass `job.id` and the step name to
+   * other systems as an idempotency key.
    *
-   * @throws KvdError KVD_LOCK_LOST: the job is no longer this worker's. KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is not
-   *   JSON, or exceeds 1 MiB. KVD_FORBIDDEN: it exceeds the token's quota.
-   *   In these three cases the job fails at once, without further attempts.
+   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is
+   *   not JSON, or exceeds 1 MiB. KVD_FORBIDDEN: it exceeds the token's quota. In these three cases the job fails
+   *   immediately, without further attempts.
    */
   step<T>(name: string, task: () => T): Promise<StepResult<Awaited<T>>> {
     if (typeof name !== 'string' || typeof task !== 'function')
@@ -130,12 +134,12 @@ export class Job<Data = unknown> {
   }
 
   /**
-   * Says how far the job is, in any JSON. `queue.get(id)` shows it. It need not be awaited: reports that come faster than
-   * they can be stored are coalesced, and one that comes after the job has ended or was lost is ignored. One that exceeds
-   * the token's quota is only a warning of the process.
+   * Reports the job's progress as any JSON value. `queue.get(id)` returns it. The call need not be awaited: reports
+   * that arrive faster than they can be stored are coalesced, and a report made after the job has ended or was lost is
+   * ignored. A report that exceeds the token's quota only emits a process warning.
    *
-   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: it is not JSON, or exceeds 1 MiB. That is also a warning of the
-   *   process, and never an unhandled rejection.
+   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: it is not JSON, or exceeds 1 MiB. This also emits a process
+   *   warning, and never causes an unhandled rejection.
    */
   setProgress(progress: unknown): Promise<void> {
     const stored = this.storeProgress(progress, arguments[1]);
@@ -164,10 +168,10 @@ export class Job<Data = unknown> {
   }
 
   /**
-   * Ends the job, and does `operations` in the same transaction: both or neither. Resolves with their results. A
-   * handler that returns without it ends the job, too.
+   * Completes the job and applies `operations` atomically, in the same transaction. Resolves with their results. A
+   * handler that returns without calling this also completes the job.
    *
-   * @throws KvdError KVD_LOCK_LOST: the job is no longer this worker's. Nothing was done.
+   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
     if (this.isOver && !this.signal.aborted) throw bad(`job '${this.id}' is finished already`);
@@ -201,8 +205,8 @@ export class Job<Data = unknown> {
   }
 
   /**
-   * @internal Ends the job of a handler that has returned. Tries until that is known to be done. `onUnkept` is told why
-   * the result cannot be kept.
+   * @internal Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot
+   *   be stored, the callback receives the reason.
    */
   async end(returned: unknown, onUnkept: (why: unknown) => void): Promise<void> {
     if (await this.hasLeft()) return;
@@ -223,7 +227,7 @@ export class Job<Data = unknown> {
     }
   }
 
-  /** @internal Notes a failed attempt. Returns true if that was the last one. */
+  /** @internal Records a failed attempt. Returns true if it was the last one. */
   async fail(error: unknown): Promise<boolean> {
     if (await this.hasLeft()) return false;
     const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
@@ -233,10 +237,10 @@ export class Job<Data = unknown> {
   }
 
   /**
-   * Gives the job back to the queue. This attempt does not count, and the steps that are done stay done. The job begins
-   * again at once, or after `delayMs`.
+   * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
+   * immediately, or after `delayMs`.
    *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` needs cluster version 7. The job is still this worker's.
+   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. This worker still holds the job.
    */
   async release(options: ReleaseOptions = {}): Promise<void> {
     const { delayMs = 0 } = checkOptionNames('release', options, ['delayMs']);
@@ -246,19 +250,19 @@ export class Job<Data = unknown> {
     if (!this.isOver) await this.leave({ to: 'waiting', delayMs: Math.ceil(delayMs) });
   }
 
-  /** Is the job over, once what is on its way is known? */
+  /** Waits for any in-flight transaction that ends the hold on the job, then returns whether the hold has ended. */
   private async hasLeft(): Promise<boolean> {
     while (this.isLeaving) await this.leaving.catch(() => undefined);
     return this.isOver;
   }
 
-  /** @internal The handler is told to stop. */
+  /** @internal Signals the handler to stop. */
   stop(why: KvdError): void {
     this.stopped.abort(why);
     this.interrupt(why);
   }
 
-  /** @internal Somebody else may have the job. */
+  /** @internal Marks the job as lost: another worker may hold it. */
   lose(
     why = new KvdError('KVD_LOCK_LOST', `job '${this.id}' is no longer this worker's`, 'not-done'),
   ): KvdError {
@@ -267,7 +271,7 @@ export class Job<Data = unknown> {
     return why;
   }
 
-  /** Ends this worker's hold on the job, and does `operations` with it. */
+  /** Ends this worker's hold on the job, and applies `operations` in the same transaction. */
   private leave(
     leaving: Leaving,
     operations: readonly TxnOperation[] = [],
@@ -286,7 +290,7 @@ export class Job<Data = unknown> {
   ): Promise<readonly OperationDone[]> {
     const { keys, isOld, ends } = this.employer;
     if (leaving.to === 'waiting' && leaving.delayMs) await this.requireDelayedRelease();
-    // Progress and steps that nobody has awaited are stored first.
+    // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
     const { keepMs = this.employer.keepMs } = this.record;
     const { to, ...how } = leaving;
@@ -311,7 +315,7 @@ export class Job<Data = unknown> {
     throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
   }
 
-  /** Does the operations if this worker still has the job. */
+  /** Applies the operations if this worker still holds the job. */
   private async change(operations: readonly TxnOperation[]): Promise<TxnResult> {
     const { kv, keys, shift } = this.employer;
     const change = keys.whileHeld(this.id, this.given.claim, ...operations);
@@ -325,7 +329,7 @@ export class Job<Data = unknown> {
   }
 }
 
-/** @throws KvdError: it is no JSON, or too much */
+/** @throws KvdError: the value is not JSON, or is too large */
 function asResult(returned: unknown): JsonText {
   const text = writeJson(returned, 'the result');
   if (Buffer.byteLength(text) <= JOB_DATA_BYTES_MAX) return new JsonText(text);

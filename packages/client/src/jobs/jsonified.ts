@@ -1,4 +1,4 @@
-/** The types of values after they were stored as JSON. */
+/** Types that describe a value after a JSON round trip. */
 import type { JsonText } from '@kvd/protocol';
 
 /**
@@ -19,10 +19,10 @@ export type StepResult<T> =
       : NullForUndefined<Jsonified<T>>
     : Jsonified<T>;
 
-// Two details above keep generic programs compiling; jsonified.test.ts checks both.
-// - While T is a type parameter, the compiler takes `Known` for unknown. The first branch is then never, so the whole type is
-//   assignable to T.
-// - `Required<T>` makes the compiler compare two instances by their members. Otherwise it would take T for invariant, and a
+// Two details above keep generic code compiling; jsonified.test.ts checks both.
+// - While T is a type parameter, the compiler treats `Known` as unknown. The first branch is then never, so the whole
+//   type is assignable to T.
+// - `Required<T>` makes the compiler compare two instances structurally. Otherwise it would treat T as invariant, and a
 //   `Job<Mail>` would not be a `Job<unknown>`.
 type Flag<Findings> = true extends Findings ? [true] : false;
 

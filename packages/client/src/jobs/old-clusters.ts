@@ -1,9 +1,9 @@
 /**
- * Takes jobs from a cluster that does not hand them out, because a replica is older than 0.4.0: as clients of 0.3.0 do, but
- * it looks again and again instead of watching.
+ * Client-side job claiming, for a cluster that does not dispatch jobs because a replica is older than 0.4.0. It works
+ * as 0.3.0 clients do, except that it polls instead of watching.
  *
- * Rule: a transaction moves a job on the condition that it is still where it was.
- * Why: so it is never lost, and whoever moves it knows that nobody else does.
+ * Rule: a transaction moves a job only on the condition that the job is still where it was.
+ * Why: the job is never lost, and the client that moves it knows that no other client does.
  */
 import {
   dataIn,
@@ -21,10 +21,10 @@ import { commit, type Operations } from './operations.js';
 import { PRESENT, settle } from './persist.js';
 import type { Shift } from './shift.js';
 
-/** What a worker is told of a job. */
+/** A job as it is delivered to a worker. */
 export type GivenJob = Pick<StoredJob, 'id' | 'attempt' | 'claim' | 'record' | 'notes'>;
 
-/** Up to `room` jobs that may begin now, in order. */
+/** Claims up to the given number of jobs that are ready to start, in order. */
 export async function takeJobs(
   kv: Operations,
   keys: QueueKeys,
@@ -42,7 +42,7 @@ export async function takeJobs(
   return taken;
 }
 
-/** Null: somebody else has it, or somebody has deleted it by hand. */
+/** Returns null if another worker has claimed the job, or if it was deleted by hand. */
 async function take(kv: Operations, keys: QueueKeys, shift: Shift, place: Entry): Promise<GivenJob | null> {
   const id = place.text();
   const running = JSON.stringify({ worker: shift.name, place: Number(place.key.slice(-16)) });
@@ -70,14 +70,14 @@ async function stored(kv: Operations, keys: QueueKeys, id: string, claim: number
   return { id, claim, attempt, record: job.value, notes: notes?.value ?? new Uint8Array(0) };
 }
 
-/** Puts back the jobs that workers have left unfinished. */
+/** Requeues stalled jobs: those whose worker has gone away without finishing them. */
 export async function takeBackJobs(kv: Operations, keys: QueueKeys): Promise<void> {
   const there = new Set<string>();
-  // A key without a lease was put back by hand. Its worker is gone.
+  // A key without a lease was restored by hand. Its worker is gone.
   for await (const { key, lease } of kv.scan({ ...PRESENT, prefix: keys.of('worker'), keysOnly: true }))
     if (lease !== 0) there.add(key);
   for await (const entry of kv.scan({ ...PRESENT, prefix: keys.of('running') })) {
-    // What somebody wrote there by hand must not end the workers.
+    // A value that was written by hand must not crash the workers.
     const name = /"worker":"([^"]*)"/.exec(entry.text())?.[1];
     const worker = keys.of('worker', name);
     if (name === undefined || there.has(worker)) continue;
@@ -88,7 +88,9 @@ export async function takeBackJobs(kv: Operations, keys: QueueKeys): Promise<voi
   }
 }
 
-/** Does with the keys what `moveJob` does at level 6. A job that waits again is behind all others. */
+/**
+ * Returns the key operations that emulate `moveJob` of cluster version 6. A requeued job goes to the back of the queue.
+ */
 export function movesOf(
   keys: QueueKeys,
   job: GivenJob,

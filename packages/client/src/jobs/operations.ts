@@ -9,7 +9,7 @@ import type { Reads } from '../reads.js';
 import type { TxnResult } from '../txn.js';
 import type { Writes } from '../writes.js';
 
-/** The part of a client that queues use. An interface, because the client imports queues. */
+/** The subset of the client that queues use. It is an interface to avoid an import cycle: the client imports queues. */
 export interface Operations extends Pick<Reads, 'count' | 'history' | 'scan'>, Pick<Writes, 'put' | 'txn'> {
   readonly lease: Leases;
   get(key: Bytes, options?: GetOptions): Promise<Entry | undefined>;
@@ -34,8 +34,8 @@ export function commit(
 type Asked = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
 
 /**
- * Asks for jobs of a queue.
- * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster leaves it to clients who does a job
+ * Queries the jobs of a queue.
+ * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster is too old to dispatch jobs
  */
 export type AskJobs = (asked: Asked, options?: ReadOptions) => Promise<JobsPage>;
 

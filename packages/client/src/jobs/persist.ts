@@ -1,19 +1,19 @@
-/** Repeats what has to be done, however long the cluster is away. */
+/** Retry helpers for operations that must eventually succeed, however long the cluster is unavailable. */
 import { ERRORS, KvdError } from '@kvd/protocol';
 import type { Operations } from './operations.js';
 import { onAbort } from '../dispatch/abort.js';
 import type { TxnResult } from '../txn.js';
 
 const PAUSE_MS = 250;
-/** Reads of a queue must not be behind, whatever the program has chosen for its own. */
+/** Queue reads must not be stale, whatever default consistency the application has chosen. */
 export const PRESENT = { consistency: 'linearizable' } as const;
 
-/** Can another attempt succeed after this error? */
+/** Whether a retry can succeed after this error. */
 export function mayPass(error: unknown): boolean {
   return error instanceof KvdError && ERRORS[error.code].retry;
 }
 
-/** Resolves after a time, or when the signal fires. */
+/** Resolves after a delay, or when the signal fires. */
 export async function pause(ms: number, signal: AbortSignal): Promise<void> {
   if (signal.aborted) return;
   await new Promise<void>((resolve) => {
@@ -27,10 +27,7 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
   });
 }
 
-/**
- * Repeats a task until it succeeds, fails for good, or the signal fires. The task must do no harm when it
- * runs twice.
- */
+/** Retries a task until it succeeds, fails permanently, or the signal fires. The task must be idempotent. */
 export async function persist<T>(task: () => Promise<T>, signal: AbortSignal): Promise<T> {
   for (;;) {
     try {
@@ -43,8 +40,8 @@ export async function persist<T>(task: () => Promise<T>, signal: AbortSignal): P
 }
 
 /**
- * Does a transaction. If the answer is lost, asks for the outcome until it is known, and sends again only
- * what was certainly not done.
+ * Commits a transaction. If the response is lost, queries the outcome until it is known, and resends the transaction
+ * only if it was definitely not applied.
  */
 export async function settle(
   kv: Operations,

@@ -1,4 +1,4 @@
-/** Queues of jobs. A job is never lost, and finished once. JOBS.md says how they are kept. */
+/** The job queue API. A job is never lost, and is completed exactly once. JOBS.md describes how jobs are stored. */
 import {
   checkOptions,
   checkUnambiguousZone,
@@ -46,7 +46,10 @@ import { Together } from './together.js';
 import { type Handler, Worker, type WorkOptions } from './worker.js';
 
 export interface QueueOptions {
-  /** How long an id stays taken after the end of the job, and its result known, in ms. Default: 0. */
+  /**
+   * How long a finished job is retained, in ms. During that time its id stays taken and its result can be read.
+   * Default: 0.
+   */
   readonly keepMs?: number;
 }
 
@@ -58,7 +61,7 @@ export interface FailedJob<Data = unknown> {
   readonly attempts: number;
   /** What the last attempt threw. */
   readonly error: string;
-  /** When that was, in ms since 1970. */
+  /** When the last attempt failed, in ms since 1970. */
   readonly failedMs: number;
 }
 
@@ -70,12 +73,12 @@ export interface QueueStatus {
 }
 
 const TTL_MS = 10_000;
-/** For so long after a lost answer, add() asks whether the job was added. */
+/** After a lost response, add() keeps querying for this long whether the job was added. */
 const SETTLE_MS = 10_000;
-/** For so long schedule() waits for the leader to work out the next time, and so often it looks. */
+/** How long schedule() waits for the leader to compute the next run, and how often it polls. */
 const PLAN_MS = 10_000;
 const PLAN_LOOK_MS = 25;
-/** So many jobs retryAll() gives back at a time. */
+/** How many jobs retryAll() requeues concurrently. */
 const RETRIES_AT_ONCE = 512;
 const ADD_OPTIONS = [
   'id',
@@ -112,9 +115,10 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Adds a job, whose data is JSON. `added` is false if there is one with this id.
+   * Adds a job with JSON data. `added` is false if a job with this id already exists (deduplication).
    *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: priority, startMs, attemptTimeoutMs and keepMs need replicas of 0.4.0
+   * @throws KvdError KVD_LEVEL_TOO_LOW: priority, startMs, attemptTimeoutMs and keepMs require replicas of version
+   *   0.4.0
    */
   async add(
     data: Data,
@@ -134,7 +138,7 @@ export class Queue<Data = unknown> {
     return { id, added };
   }
 
-  /** BullMQ has add(name, data, options). Here the second argument would be lost. */
+  /** Rejects BullMQ-style calls, add(name, data, options), whose second argument would be lost here. */
   private refuseNamed(data: unknown, options: object, more: number): void {
     const known = [...ADD_OPTIONS, ...MUTATION_OPTIONS];
     const unknown = Object.keys(options ?? {}).find((name) => !known.includes(name));
@@ -148,9 +152,9 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Hands jobs to a handler, in the order in which they were added. A job is done when the handler returns; if it
-   * throws, the job is tried again later. A handler may run more than once for a job, as when its process dies: what must
-   * happen once belongs into `job.finish()` or `job.step()`.
+   * Starts a worker that passes jobs to a handler, in the order in which they were added. A job is complete when the
+   * handler returns; if it throws, the job is retried later. A handler may run more than once for a job, as when its
+   * process dies: anything that must happen only once belongs in `job.finish()` or `job.step()`.
    */
   work(handler: Handler<Data>, options: WorkOptions<Data> = {}): Worker<Data> {
     const { concurrency = 1, ttlMs = TTL_MS, onFailed, signal, ...others } = checkObject('options', options);
@@ -171,13 +175,13 @@ export class Queue<Data = unknown> {
     return worker;
   }
 
-  /** The job with this id, in whatever state; undefined: there is none. */
+  /** Returns the job with this id, in any state, or undefined if there is none. */
   async get(id: string, options?: ReadOptions): Promise<JobView<Data> | undefined> {
     const { jobs } = await this.ask({ of: 'one', name: id }, options);
     return jobs[0] && viewOf<Data>(jobs[0]);
   }
 
-  /** The jobs of a state, first in, first out. Default: of all states. */
+  /** Lists the jobs in a state, in FIFO order. Default: all states. */
   async *jobs({
     state,
     ...options
@@ -193,10 +197,11 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Waits for the end of the job, and resolves with what its handler returned. That is known for a minute at least.
+   * Waits for the job to finish, and resolves with its handler's return value. The result is available for at least a
+   * minute.
    *
-   * @throws KvdError KVD_JOB_FAILED: its last attempt has failed, with that error as the message; or it was cancelled.
-   *   KVD_NOT_FOUND: no job has the id, or its end is forgotten. KVD_TIMEOUT: it has not ended in time.
+   * @throws KvdError KVD_JOB_FAILED: its last attempt failed, with that error as the message; or it was cancelled.
+   *   KVD_NOT_FOUND: no job has this id, or its outcome is no longer retained. KVD_TIMEOUT: it did not finish in time.
    */
   async result(id: string, options: ResultOptions = {}): Promise<unknown> {
     checkOptions(options);
@@ -204,14 +209,14 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Takes a job out of the queue, whatever its state. False: there is none, or it is done. If it runs, its `signal`
-   * fires, and it cannot finish any more.
+   * Removes a job from the queue, whatever its state. Returns false if there is no such job, or if it has completed. If
+   * the job is running, its `signal` fires and it can no longer complete.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
     return this.change(this.keys.cancel(id), { ...options, reason: whyCancelled(options.reason) });
   }
 
-  /** No worker gets a job any more until resume(). Jobs that run go on. */
+  /** Stops dispatching jobs to workers until resume() is called. Running jobs continue. */
   async pause(options?: MutationOptions): Promise<void> {
     await this.change(this.keys.pause(true), options);
   }
@@ -220,12 +225,12 @@ export class Queue<Data = unknown> {
     await this.change(this.keys.pause(false), options);
   }
 
-  /** Limits how many jobs begin, of all workers together. Null: no limit. */
+  /** Sets a rate limit on job starts, across all workers. Null removes the limit. */
   async setLimit(limit: QueueLimit | null, options?: MutationOptions): Promise<void> {
     await this.change(this.keys.limit(limit), options);
   }
 
-  /** Is the queue paused, and what limit does it have? */
+  /** Returns whether the queue is paused, and its rate limit. */
   async settings(
     options?: ReadOptions,
   ): Promise<{ readonly paused: boolean; readonly limit: QueueLimit | null }> {
@@ -240,11 +245,13 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Adds a job again and again: `{ cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }`, or `{ everyMs }`. Once for each time,
-   * however many programs declare it. Calling it again with the same id updates the schedule. If only the data differs, or
-   * nothing, the schedule keeps its next run; one that has ended starts again.
+   * Schedules a recurring job: `{ cron: '0 7 * * 1-5', timeZone: 'Europe/Berlin' }`, or `{ everyMs }`. One job is added
+   * for each scheduled time, however many processes declare the schedule. Calling it again with the same id updates the
+   * schedule. If only the data differs, or nothing does, the schedule keeps its next run; a schedule that has ended
+   * starts again.
    *
-   * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or ambiguous
+   * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or
+   *   ambiguous
    */
   async schedule(
     id: string,
@@ -288,12 +295,12 @@ export class Queue<Data = unknown> {
     return found;
   }
 
-  /** False: there is no such schedule. Jobs that it has added stay. */
+  /** Removes a schedule. Returns false if there is no such schedule. Jobs that it has already added remain. */
   async unschedule(id: string, options?: MutationOptions): Promise<boolean> {
     return this.change(this.keys.unschedule(id), options);
   }
 
-  /** Counts the jobs, all at one moment. */
+  /** Counts the jobs in each state, all at one revision. */
   async status(options: ReadOptions = {}): Promise<QueueStatus> {
     const { kv, keys } = this;
     const revision = await kv.revision(options);
@@ -310,7 +317,7 @@ export class Queue<Data = unknown> {
     return { waiting: ready + due, delayed, running, failed };
   }
 
-  /** The jobs whose attempts are used up. */
+  /** Lists the jobs that have exhausted their attempts. */
   async *failed(options: ReadOptions = {}): AsyncGenerator<FailedJob<Data>, void, void> {
     checkOptions(options, ['revision']);
     const prefix = this.keys.of('failed');
@@ -333,14 +340,14 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Lets a failed job begin again, with all its attempts. Steps that were done stay done.
+   * Retries a failed job with a full set of attempts. Completed steps stay completed.
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id
    */
   async retry(id: string, options: MutationOptions = {}): Promise<void> {
     if (!(await this.beginAgain(id, options))) throw this.noFailed(id);
   }
 
-  /** As retry(), for all jobs that have failed by now. Resolves with their number. */
+  /** Like retry(), for all jobs that have failed so far. Resolves with their number. */
   async retryAll(options: MutationOptions = {}): Promise<number> {
     checkOptions(options);
     const prefix = this.keys.of('failed');
@@ -357,7 +364,7 @@ export class Queue<Data = unknown> {
     return count;
   }
 
-  /** False: no failed job has this id. */
+  /** Returns false if no failed job has this id. */
   private async beginAgain(id: string, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
     const retry = keys.retry(id);
@@ -388,7 +395,10 @@ export class Queue<Data = unknown> {
     return new KvdError('KVD_NOT_FOUND', `queue '${this.name}' has no failed job '${id}'`, 'not-done');
   }
 
-  /** Says whether its conditions held. @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would not heed it */
+  /**
+   * Commits a transaction and returns whether its conditions held.
+   * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
+   */
   private async change(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
     await this.ask({ of: 'waiting', limit: 1 }, { ...options, ...PRESENT });
     return (await commit(this.kv, parts, options)).succeeded;

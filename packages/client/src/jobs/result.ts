@@ -1,4 +1,4 @@
-/** Waits for the end of a job. */
+/** Waits for a job's result by long polling. */
 import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import { viewOf } from './job-view.js';
@@ -6,7 +6,7 @@ import type { AskJobs, Operations } from './operations.js';
 import { PRESENT } from './persist.js';
 
 export interface ResultOptions {
-  /** How long to wait, in ms. Default: as long as it takes. */
+  /** How long to wait, in ms. Default: no limit. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
 }
@@ -45,7 +45,10 @@ export async function resultOf(
   }
 }
 
-/** The job is gone, with nothing to keep. The history says why: it was finished if it went while it ran. */
+/**
+ * Handles a job that was deleted with no result to retain. The history shows why: if it was deleted while it was
+ * running, it completed.
+ */
 async function endOf(kv: Operations, keys: QueueKeys, id: string): Promise<undefined> {
   const [gone, left] = await Promise.all(
     (['job', 'running'] as const).map(async (kind) => {

@@ -1,6 +1,6 @@
 /**
- * The time for which a worker is known to the cluster: its lease, with a key that belongs to it. When that is gone, its
- * jobs are given to others.
+ * A worker session: the worker's registration with the cluster, which consists of a lease and a key attached to it.
+ * When the key is deleted, the worker's jobs are reassigned to other workers.
  */
 import { KvdError, type QueueKeys, type TxnOperation, withCause } from '@kvd/protocol';
 import type { Lease } from '../lease.js';
@@ -10,17 +10,17 @@ import { StartReporter } from './start-reporter.js';
 
 export interface ShiftOptions {
   readonly ttlMs: number;
-  /** How many jobs the cluster may give at a time. Null: the worker takes them itself. */
+  /** The concurrency: how many jobs the cluster may assign at a time. Null if the worker claims jobs itself. */
   readonly room: number | null;
-  /** Does the cluster count only the attempts that the worker reports as started? */
+  /** Whether the cluster counts only the attempts that the worker reports as started. */
   readonly reportsStarts: boolean;
 }
 
 export class Shift {
-  /** Fires when others may have the jobs of this shift. */
+  /** Fires when other workers may have taken over the jobs of this session. */
   readonly signal: AbortSignal;
   readonly name: string;
-  /** The revision that has made its key. */
+  /** The revision that created the worker's key. */
   since = 0;
   readonly starts: StartReporter;
   private readonly ended = new AbortController();
@@ -36,7 +36,7 @@ export class Shift {
     this.starts = new StartReporter(kv, keys, this.name, this.signal);
   }
 
-  /** `abandoned` fires when the worker waits for the cluster no longer. */
+  /** `abandoned` fires when the worker stops waiting for the cluster. */
   static async begin(
     kv: Operations,
     keys: QueueKeys,
@@ -59,7 +59,7 @@ export class Shift {
     return this.keys.of('worker', this.name);
   }
 
-  /** Returns the revision. */
+  /** Writes the worker's key and returns the revision. */
   async make(room: number | null, others: readonly TxnOperation[] = []): Promise<number> {
     const value = room === null ? '' : JSON.stringify({ room });
     const put = op.put(this.key, value, { lease: this.lease.id });
@@ -67,10 +67,13 @@ export class Shift {
     return (await txn.commit({ signal: this.signal })).revision;
   }
 
-  /** Jobs that are not given back by now are given to others. `cause`: the error that ends the shift, if any. */
+  /**
+   * Ends the session. Jobs that have not been released by now are reassigned to other workers. `cause`: the error that
+   * ends the session, if any.
+   */
   async end(cause?: unknown): Promise<void> {
     if (this.ended.signal.aborted) return;
-    // If the lease has expired, its reason says why, and goes first.
+    // If the lease has expired, its abort reason explains why and takes precedence.
     this.lease.checkTime();
     const reason = new KvdError('KVD_LOCK_LOST', "the worker's session has ended", 'unknown');
     this.ended.abort(cause === undefined ? reason : withCause(reason, cause));

@@ -1,9 +1,9 @@
 /**
- * Tells the cluster which jobs a worker has started, by the highest claim among them (docs/internals/JOBS.md).
+ * Reports to the cluster which jobs a worker has started, as the highest claim among them (docs/internals/JOBS.md).
  *
  * Rule: a handler starts only after its report is committed.
- * Why: an attempt that the cluster does not know of is not counted when the worker is lost. A handler that crashes the
- *   process at once would otherwise be retried for ever.
+ * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
+ *   would otherwise be retried forever.
  */
 import { journalDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
 import { compare, op } from '../txn.js';
@@ -24,11 +24,14 @@ export class StartReporter {
     private readonly kv: Operations,
     private readonly keys: QueueKeys,
     private readonly worker: string,
-    /** Ends all retries. */
+    /** Aborts all retries. */
     private readonly signal: AbortSignal,
   ) {}
 
-  /** The operation that says "none so far". To be committed together with the worker's key. */
+  /**
+   * Returns the operation that records that no job has started yet. It must be committed together with the worker's
+   * key.
+   */
   register(): TxnOperation {
     this.hasKey = true;
     return this.put(0);

@@ -1,10 +1,11 @@
 /**
- * Gives each call of a step its id. The handler is one scope, and so is each run of a step's function.
+ * Assigns an id to each step call. The handler is one scope, and so is each run of a step's function.
  *
- * Rule: within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call that throws
- *   gives its number back, so the next call with that name is its retry.
- * Rule: a step inside another step is numbered in the scope of that one: `order#2 > send`.
- * Why: later attempts skip the function of a finished step. The calls in it must not shift the numbers of other calls.
+ * Rule: within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call that
+ *   throws releases its number, so the next call with that name is its retry.
+ * Rule: a step nested in another step is numbered in the scope of the outer step: `order#2 > send`.
+ * Why: later attempts skip the function of a finished step. The calls inside it must not shift the numbers of other
+ *   calls.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
@@ -14,9 +15,9 @@ let runningScopes = 0;
 export class StepScope {
   /** The ids of the calls that are running or have returned. */
   private readonly taken = new Set<string>();
-  /** For each name, no lower number is free. */
+  /** For each name, a lower bound of the free numbers. */
   private readonly nextNumber = new Map<string, number>();
-  /** By id, what the calls have thrown so far. */
+  /** The errors that the calls have thrown so far, by id. */
   private readonly errors = new Map<string, readonly unknown[]>();
   private readonly root: StepScope;
   private isRunning = false;
@@ -35,7 +36,7 @@ export class StepScope {
     return scope?.root === this.root && scope.isRunning ? scope : this.root;
   }
 
-  /** `giveBack` is to be called with the error if the call throws. */
+  /** Allocates an id. If the call throws, `giveBack` must be called with the error. */
   take(name: string): { readonly id: string; giveBack(error: unknown): void } {
     let number = this.nextNumber.get(name) ?? 1;
     const idOf = (): string => this.prefix + (number === 1 ? name : `${name}#${number}`);

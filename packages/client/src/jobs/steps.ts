@@ -1,10 +1,11 @@
 /**
- * Runs the steps of one attempt, and answers from the results that earlier attempts have stored. step-scope.ts
- * numbers the calls.
+ * Durable steps. Runs the steps of one attempt, and replays the results that earlier attempts have stored.
+ * step-scope.ts numbers the calls.
  *
- * Rule: errors that preceded a result are stored with it, and later attempts get them again before the result.
- * Why: the call after an error may be no retry, but the next item of a loop that has caught the error. Without the replay, a later
- *   attempt would make one call fewer before this result, and every following item would get the result of its neighbour.
+ * Rule: errors that preceded a result are stored with it, and later attempts replay them before the result.
+ * Why: the call after an error may not be a retry, but the next iteration of a loop that caught the error. Without the
+ *   replay, a later attempt would make one call fewer before this result, and every following item would get its
+ *   neighbor's result.
  */
 import { errorMessage, isError, isQuotaError, KvdError, withCause, writeJson } from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';
@@ -13,18 +14,18 @@ import { StepScope } from './step-scope.js';
 /** An error as it is stored: its name, its message, and its own properties that are text, numbers or booleans. */
 type StoredError = Readonly<Record<string, string | number | boolean>>;
 
-/** Characters kept of each text of a stored error. */
+/** The maximum number of characters kept of each string in a stored error. */
 const ERROR_TEXT_MAX = 1_000;
-/** So many errors are stored with one result. A step may be a poll that throws until something is ready. */
+/** The maximum number of errors stored with one result. A step may be a poll that throws until something is ready. */
 const ERRORS_MAX = 100;
-/** Characters of a step's name that a message quotes. */
+/** The maximum number of characters of a step's name quoted in a message. */
 const NAME_SHOWN_MAX = 200;
 
 /** The errors that preceded the result of a step are stored as a step with this name. */
 const errorsId = (id: string): string => `${id}#errors`;
 
 export interface StepHost {
-  /** Fires when no step may begin any more. */
+  /** Fires when no further step may start. */
   readonly signal: AbortSignal;
   /** Fails the job without further attempts. */
   failForGood(error: KvdError): void;
@@ -59,8 +60,9 @@ export class Steps {
   }
 
   /**
-   * Says whether the handler should run again from its start, and prepares for that. A replayed error has lost its class,
-   * so a handler that retries only after `instanceof` lets it escape. It then gets the step's result without the errors.
+   * Returns whether the handler should be restarted from the beginning, and prepares for that. A replayed error has
+   * lost its class, so a handler that retries only after an `instanceof` check lets it escape. On restart, the handler
+   * gets the step's result without the errors.
    */
   restartAfter(error: unknown): boolean {
     const step = this.replayed.get(error);

@@ -1,6 +1,6 @@
 /**
- * Does operations on jobs, all of one turn in one transaction: adds, and ends. Each has a result of its own, and none holds
- * up another.
+ * Batches the job operations (adds and completions) of one event loop turn into one transaction. Each operation has its
+ * own result, and none blocks another.
  */
 import { isQuotaError, KvdError, type TxnOperation } from '@kvd/protocol';
 import type { OperationDone } from '../txn.js';
@@ -8,7 +8,7 @@ import type { Operations } from './operations.js';
 import { settle } from './persist.js';
 
 const OPERATIONS_MAX = 256;
-/** Data and results of more bytes go in the next transaction. */
+/** The size limit of a batch. Data and results beyond it go in the next transaction. */
 const BYTES_MAX = 512 * 1024;
 
 interface Item {
@@ -22,7 +22,9 @@ export class Together {
 
   constructor(
     private readonly kv: Operations,
-    /** Called when an answer is lost. When its signal fires, an outcome that is not known by then stays so. */
+    /**
+     * Called when a response is lost. When the returned signal fires, an outcome that is still unknown stays unknown.
+     */
     private readonly signal: () => AbortSignal,
   ) {}
 
@@ -57,7 +59,7 @@ export class Together {
       const { results } = await settle(kv, () => change.commit(), signal);
       for (const [i, { resolve }] of items.entries()) resolve(results[i] as OperationDone);
     } catch (error) {
-      // One of them is refused, and the others are not.
+      // If one operation caused the rejection, retry each separately so that the others succeed.
       const isRefused = error instanceof KvdError && error.outcome === 'not-done' && REFUSALS.has(error.code);
       if ((isRefused || isQuotaError(error)) && items.length > 1)
         for (const item of items) void this.commit([item]);

@@ -1,4 +1,4 @@
-/** Reports what has gone wrong with a job where no caller can be told. */
+/** Emits a process warning for a job error that has no caller to report it to. */
 import { errorMessage, errorReport, isError } from '@kvd/protocol';
 
 export function warn(what: string, error: unknown, code = 'KVD_JOB_FAILED'): void {

@@ -1,8 +1,9 @@
 /**
- * Does the jobs that the cluster gives to this worker, until it is closed.
+ * The queue worker. Processes the jobs that the cluster dispatches to it, until it is closed.
  *
- * Rule: the cluster gives a worker's jobs to others only when its key is gone, and whatever ends a job names its claim.
- * Why: a worker that was paused, and does not know that its jobs were taken over, can finish none of them.
+ * Rule: the cluster reassigns a worker's jobs only when the worker's key is gone, and every operation that ends a job
+ *   includes its claim.
+ * Why: a worker that was paused, and is unaware that its jobs were taken over, cannot complete any of them.
  */
 import { getEventListeners } from 'node:events';
 import {
@@ -38,11 +39,14 @@ import { warn } from './warn.js';
 export type Handler<Data> = (job: Job<Data>) => unknown;
 
 export interface WorkOptions<Data = unknown> {
-  /** How many jobs are done at a time. Default: 1. */
+  /** How many jobs are processed concurrently. Default: 1. */
   readonly concurrency?: number;
-  /** Time in ms after which the jobs of a worker that is gone are given to others. Default: 10,000. */
+  /**
+   * The TTL in ms, after which the stalled jobs of an unreachable worker are reassigned to other workers. Default:
+   * 10,000.
+   */
   readonly ttlMs?: number;
-  /** Called when the last attempt of a job has failed. Default: a warning of the process. */
+  /** Called when the last attempt of a job has failed. Default: emits a process warning. */
   readonly onFailed?: (job: Job<Data>, error: unknown) => unknown;
   /** Closes the worker. */
   readonly signal?: AbortSignal;
@@ -50,7 +54,7 @@ export interface WorkOptions<Data = unknown> {
 
 /** The work on one job, from its delivery to the end of `onFailed`. */
 interface Task<Data> {
-  /** The program's callbacks run under this name, by which close() recognizes its caller. */
+  /** The application's callbacks run under this name, by which close() recognizes its caller. */
   readonly name: string;
   done: Promise<void>;
   job?: Job<Data>;
@@ -68,17 +72,17 @@ export interface Workplace {
 }
 
 const RETRY_MS = 250;
-/** A worker whose token has no quota left for the worker's own keys tries again after this time. */
+/** A worker whose token has no quota left for the worker's own keys retries after this delay. */
 const QUOTA_RETRY_MS = 1_000;
-/** A cluster that does not hand out jobs is looked at so often. */
+/** The polling interval for a cluster that does not dispatch jobs. */
 const LOOK_MS = 100;
 const LOOKS_PER_UPGRADE = 50;
-/** How long one question for jobs may wait. */
+/** The timeout of one long poll for jobs. */
 const ASK_MS = 30_000;
 /** Once no job runs, close() waits for the cluster for the rest of its timeout, within these bounds. */
 const LEAVE_MS_MIN = 1_000;
 const LEAVE_MS_MAX = 5_000;
-/** After these errors, a worker takes a new lease and goes on. */
+/** After these errors, the worker starts a new session with a new lease and continues. */
 const BEGINS_ANEW: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
   'KVD_LEASE_NOT_FOUND',
@@ -89,19 +93,22 @@ const BEGINS_ANEW: ReadonlySet<string> = new Set([
 
 export class Worker<Data = unknown> {
   /**
-   * Fires when the worker cannot go on, as when its token was revoked. Its reason is the KvdError. Without
-   * a listener, that is a warning of the process.
+   * Fires when the worker cannot continue, as when its token was revoked. Its reason is the KvdError. If there is no
+   * listener, a process warning is emitted.
    */
   readonly signal: AbortSignal;
   private readonly failure = new AbortController();
   private readonly closing = new AbortController();
-  /** Fires when close() waits for the cluster no longer. */
+  /** Fires when close() stops waiting for the cluster. */
   private readonly abandoned = new AbortController();
-  /** The jobs that it has, with their claims. */
+  /** The jobs that this worker holds, with their claims. */
   private readonly jobs = new Map<Job<Data>, number>();
-  /** One for each job that was given to this worker, until it has ended. By the name of the task. */
+  /** One task for each job assigned to this worker that has not yet ended, by task name. */
   private readonly tasks = new Map<string, Task<Data>>();
-  /** How many handlers run. A handler may go on after job.finish(), while the cluster gives the next job. */
+  /**
+   * The number of running handlers. A handler may continue after job.finish(), while the cluster dispatches the next
+   * job.
+   */
   private handlers = 0;
   /** Jobs that wait for a handler to return. */
   private readonly turns: (() => void)[] = [];
@@ -125,14 +132,16 @@ export class Worker<Data = unknown> {
   }
 
   /**
-   * Takes no more jobs, and resolves when those that run have ended. After `timeoutMs` it waits no longer: the signals of
-   * the jobs that still run fire, and they are given back to the queue. If the cluster does not answer, it resolves at
-   * most a second later, and others get the jobs after `ttlMs`.
+   * Shuts down gracefully: accepts no more jobs, and resolves when the running jobs have ended. After `timeoutMs` it
+   * stops waiting: the signals of the jobs that are still running fire, and the jobs are returned to the queue. If the
+   * cluster does not respond, it resolves at most a second later, and other workers get the jobs after `ttlMs`.
    *
-   * A handler or `onFailed` may await it. It then waits only for the other jobs, and the worker ends after the caller's.
+   * A handler or `onFailed` may await it. It then waits only for the other jobs, and the worker stops after the
+   * caller's job.
    */
   async close(options: CloseOptions = {}): Promise<void> {
-    // Ignoring close(true) or close(5000), as other queues have them, would mean waiting without a limit.
+    // Other queue libraries accept close(true) or close(5000). Ignoring such an argument would mean waiting without a
+    // limit.
     if (typeof options === 'boolean' || typeof options === 'number')
       throw bad('close takes its timeout as an option: close({ timeoutMs: 5_000 })');
     const untilMs = performance.now() + closeTimeoutOf('close', options);
@@ -156,7 +165,7 @@ export class Worker<Data = unknown> {
     }
     await settlesWithin(othersDone, leaveMs);
     caller.isClosing = false;
-    // The rest of the shutdown follows the caller's job.
+    // The rest of the shutdown happens after the caller's job.
     void caller.done.then(() => this.close());
   }
 
@@ -192,7 +201,7 @@ export class Worker<Data = unknown> {
         }
         await shift.end();
       } catch (error) {
-        // Requests that close() has aborted are no failure.
+        // Requests aborted by close() are not failures.
         if (closed.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
         if (isQuotaError(error)) {
           await this.waitForQuota(error);
@@ -208,7 +217,7 @@ export class Worker<Data = unknown> {
     }
   }
 
-  /** The usage falls when results expire or jobs are dropped. */
+  /** Waits before retrying. Quota usage falls when results expire or jobs are dropped. */
   private async waitForQuota(error: unknown): Promise<void> {
     if (!this.hasWarnedOfQuota)
       warn(`the worker of queue '${this.place.keys.queue}' waits for quota`, error, 'KVD_FORBIDDEN');
@@ -233,7 +242,7 @@ export class Worker<Data = unknown> {
     warn(`${which} of queue '${this.place.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
   }
 
-  /** Also refreshes the cluster version. */
+  /** Returns whether the cluster is too old to dispatch jobs. Also refreshes the cluster version. */
   private async isOld(): Promise<boolean> {
     const { version, ask } = this.place;
     const { signal } = this.closing;
@@ -248,7 +257,7 @@ export class Worker<Data = unknown> {
     }
   }
 
-  /** Begins the jobs that the cluster gives, until the worker is closed. */
+  /** Long-polls for the jobs that the cluster dispatches and starts them, until the worker is closed. */
   private async hearAll(employer: Employer): Promise<void> {
     const { shift } = employer;
     const { ask, version } = this.place;
@@ -262,7 +271,7 @@ export class Worker<Data = unknown> {
       );
       if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', 'the key of the worker is gone');
       if (jobs.length > 0) await version.refreshIfStale({ signal });
-      // The worker was touched: these are all jobs that it still has.
+      // The worker was touched, so the response lists all jobs that it still holds.
       if (next === null) this.loseOthers(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
       for (const job of jobs) if (job.claim > after) this.begin(employer, job);
       after = Math.max(after, revision);
@@ -281,7 +290,7 @@ export class Worker<Data = unknown> {
       if (!held.has(`${claim} ${job.id}`) && !job.isLeaving && !job.isOver) job.lose();
   }
 
-  /** Takes jobs from a cluster that does not hand them out, until it does. */
+  /** Polls for jobs and claims them, until the cluster is upgraded to a version that dispatches jobs. */
   private async takeAll(employer: Employer): Promise<void> {
     const { kv, keys, shift } = employer;
     const over = AbortSignal.any([this.closing.signal, shift.signal]);
@@ -302,13 +311,13 @@ export class Worker<Data = unknown> {
     this.tasks.set(name, task);
     task.done = this.doJob(employer, given, task)
       .catch(async (error: unknown) => {
-        // Otherwise the job would stay with this worker for ever.
+        // Otherwise the job would stay assigned to this worker forever.
         if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await employer.shift.end(error);
       })
       .finally(() => this.tasks.delete(name));
   }
 
-  /** A job that was too large to come with others. Undefined: it was cancelled. */
+  /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was cancelled. */
   private async whole({ id, claim }: GivenJob, { signal }: Shift): Promise<GivenJob | undefined> {
     const { jobs } = await persist(
       () => this.place.ask({ of: 'one', name: id }, { ...PRESENT, signal }),
@@ -356,7 +365,7 @@ export class Worker<Data = unknown> {
     });
   }
 
-  /** Runs the handler once fewer than `concurrency` do. */
+  /** Runs the handler as soon as fewer than `concurrency` handlers are running. */
   private async runInTurn(
     job: Job<Data>,
     employer: Employer,
@@ -394,7 +403,10 @@ export class Worker<Data = unknown> {
   }
 }
 
-/** `problem`: why the job has failed without another attempt. `cause`: why this worker has lost it before, if it has. */
+/**
+ * Parses a job's record. `problem`: why the job must fail without another attempt. `cause`: why this worker lost the
+ * job earlier, if it did.
+ */
 function readJob(
   given: GivenJob,
   cause: KvdError | undefined,
@@ -405,7 +417,7 @@ function readJob(
   try {
     const key = `job '${given.id}'`;
     const record = recordIn<JobRecord>({ key, value: given.record });
-    // Without its notes, a job would repeat the steps that it has done.
+    // Without its notes, a job would repeat the steps that it has completed.
     if (given.notes.length > 0) recordIn({ key, value: given.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);

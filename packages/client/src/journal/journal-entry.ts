@@ -1,17 +1,19 @@
-/** An entry of a journal as programs see it. */
+/** The journal entry type of the public API. */
 import type { JournalEntry as WireEntry } from '@kvd/protocol';
 import { copyBytes, utf8 } from '../bytes.js';
 import { parseValue, type Value } from '../entry.js';
 
 export class JournalEntry implements Value {
-  /** Its number in the journal, from 1 on. */
+  /** The entry's position in the journal, starting at 1. */
   readonly index: number;
   readonly value: Uint8Array;
-  /** Wall-clock time of the leader in ms since 1970, for people. 0 when the history of that time is no longer kept. */
+  /**
+   * The leader's wall-clock time in ms since 1970, for display only. 0 if that part of the history has been compacted.
+   */
   readonly wallMs: number;
   /**
-   * The author of the entry: a token, or else what the client said. Empty when nobody said, and where wallMs is
-   * 0.
+   * The author of the entry: a token, or else the principal that the client supplied. Empty if none was supplied, or if
+   * wallMs is 0.
    */
   readonly principal: string;
 

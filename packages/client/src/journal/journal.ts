@@ -1,4 +1,6 @@
-/** An ordered, durable log in the cluster. Its entries are keys (journals.ts in protocol). */
+/**
+ * Journals: ordered, durable, append-only logs in the cluster. Entries are stored as keys (journals.ts in protocol).
+ */
 import {
   checkJournalName,
   journalDigits,
@@ -20,11 +22,14 @@ import type { JournalEntry } from './journal-entry.js';
 import { type JournalReadOptions, readJournal } from './read-journal.js';
 
 /**
- * `kv.journal(name)`: entries with numbers from 1 on, without gaps, each there once. Only a restore from a backup
- * leaves a gap. The number is given when the entry is written, so many writers do not wait for each other.
+ * `kv.journal(name)`: a log whose entries are numbered from 1, without gaps or duplicates. Only a restore from a backup
+ * leaves a gap. The index is assigned when the entry is written, so concurrent writers do not wait for each other.
  */
 export class Journal {
-  /** @internal @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no journal can have the name */
+  /**
+   * @internal
+   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid journal name
+   */
   constructor(
     readonly name: string,
     private readonly caller: Caller,
@@ -34,16 +39,16 @@ export class Journal {
   }
 
   /**
-   * Adds an entry at the end: text or bytes, up to 1 MiB.
+   * Appends an entry: text or bytes, up to 1 MiB.
    *
-   * @throws KvdError KVD_OVERLOADED: the journal is new, and there are too many
+   * @throws KvdError KVD_OVERLOADED: the journal is new, and there are too many journals
    */
   async append(value: Bytes, options?: MutationOptions): Promise<{ readonly index: number }> {
     return this.add([value], asIndex, options);
   }
 
   /**
-   * Adds all entries or none, with numbers that follow each other.
+   * Appends all entries atomically, with consecutive indexes.
    *
    * @throws KvdError KVD_TOO_LARGE: there are more than 1,024 entries, or more than 1.5 MiB
    */
@@ -61,25 +66,26 @@ export class Journal {
   }
 
   /**
-   * Reads the entries in order, each once. Begins with entry `from`, or else the first that is there. With `follow`
-   * it goes on with new entries as they come, until the loop is left, the signal fires or the client is closed.
+   * Reads the entries in order, each exactly once. Starts at entry `from`, or else at the oldest retained entry. With
+   * `follow` it tails the journal, yielding new entries until the loop is exited, the signal fires or the client is
+   * closed.
    *
    *     for await (const { index, value } of orders.read({ from: 1, follow: true })) …
    *
-   * @throws KvdError KVD_COMPACTED: the entry to go on with was there, and is trimmed
+   * @throws KvdError KVD_COMPACTED: the next entry to read existed but has been trimmed
    */
   read(options: JournalReadOptions = {}): AsyncGenerator<JournalEntry, void, void> {
     const page = (from: number, limit: number, how: ReadOptions) => this.page(from, limit, how);
     return readJournal(this.name, this.parts, page, checkObject('options', options));
   }
 
-  /** The numbers of the first entry that is there, and of the last one that was made. */
+  /** Returns the indexes of the oldest retained entry and of the last entry ever appended. */
   async bounds(options: ReadOptions = {}): Promise<{ readonly first: number; readonly last: number }> {
     const { entries, last } = await this.page(0, 1, options);
     return { first: entries[0]?.index ?? last + 1, last };
   }
 
-  /** Deletes the entries with numbers below `before`. The next entry gets the same number as without. */
+  /** Deletes the entries with indexes below `before`. This does not affect the index of the next entry. */
   async trim(range: { readonly before: number }, options: MutationOptions = {}): Promise<DeleteResult> {
     const { before } = checkObject('trim', range);
     checkFields('trim has no bound', range, ['before']);
@@ -90,9 +96,9 @@ export class Journal {
   }
 
   /**
-   * Sets how much the cluster keeps: an entry stays as long as either bound covers it. 0, or left out: no bound of
-   * this kind. The leader deletes the others, within seconds, so no program has to run for it. Of entries that are
-   * there already, the age counts from now on.
+   * Sets the retention policy: an entry is kept as long as either bound covers it. A bound that is 0 or omitted does
+   * not apply. The leader deletes the other entries within seconds, so no client needs to be running. For existing
+   * entries, the age is counted from now.
    */
   async setRetention(retention: Partial<JournalRetention>, options?: MutationOptions): Promise<void> {
     const { keepEntries = 0, keepMs = 0, ...others } = checkObject('retention', retention);

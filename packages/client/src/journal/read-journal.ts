@@ -1,9 +1,9 @@
 /**
- * Reads a journal page by page, and waits at its end.
+ * Reads a journal page by page, and optionally waits for new entries at its end.
  *
- * Why nothing is missed and nothing comes twice: each page begins with the number behind the last entry that was
- * returned, and tells the revision at which it was read. At the end, a watch of the keys from the next number on begins
- * behind that revision. So it does not matter which replicas answer, or how far they are.
+ * Why no entry is missed or duplicated: each page starts at the index after the last entry returned, and reports the
+ * revision at which it was read. At the end, a watch on the keys from the next index on starts after that revision. It
+ * therefore does not matter which replicas respond, or how far behind they are.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
@@ -22,9 +22,12 @@ import type { Parts } from '../ownership/ownership.js';
 import { JournalEntry } from './journal-entry.js';
 
 export interface JournalReadOptions extends ReadOptions {
-  /** Number of the first entry to read. Default: the first that is there. */
+  /** The index of the first entry to read. Default: the oldest retained entry. */
   readonly from?: number;
-  /** Wait for new entries at the end. Default: false, and the loop ends with the last entry that is there. */
+  /**
+   * Whether to wait for new entries at the end. Default: false, in which case the loop ends with the last existing
+   * entry.
+   */
   readonly follow?: boolean;
 }
 
@@ -44,18 +47,16 @@ export async function* readJournal(
     throw bad(`from: ${from} is not the number of an entry; they begin with 1`);
   checkFlag('follow', follow);
   const signal = checkSignal(how.signal);
-  /** Has the program ended the loop? */
+  /** Whether the application has stopped the read. */
   const isLeft = (): boolean =>
     over.aborted || (signal?.aborted === true && signal.reason?.name !== 'TimeoutError');
   const prefix = journalPrefix(name);
   let next = from ?? 0;
-  /**
-   * Without `follow`, entries that are made during the read are left out. Otherwise the loop might never end.
-   */
+  /** Without `follow`, entries appended during the read are excluded. Otherwise the loop might never end. */
   let end = Number.POSITIVE_INFINITY;
-  /** At the end, a stale read is enough: the replica that told of a new entry also has it. */
+  /** At the end, a stale read is enough: the replica that reported a new entry also has it. */
   const atEnd: ReadOptions = { consistency: 'stale', ...how };
-  /** The number of the first entry that came since the reader was at the end. */
+  /** The index of the first entry appended since the reader reached the end. */
   let came: number | null = null;
   let page = await read(next, PAGE_ENTRIES, how);
   if (!follow) end = page.last;
@@ -67,7 +68,7 @@ export async function* readJournal(
     }
     if (!page.more && !follow) return;
     try {
-      // A journal that goes on after a restore has no entries between its last number and the next one.
+      // After a restore, a journal has a gap between its last entry and the next index.
       if (!page.more) {
         next = Math.max(next, page.last + 1);
         came = await aChange(watch, prefix, next, page.revision, signal);
@@ -78,7 +79,7 @@ export async function* readJournal(
     } catch (error) {
       if (follow && isLeft()) return;
       if (!follow || !(error instanceof KvdError && ERRORS[error.code].retry)) throw error;
-      // The cluster has no quorum, for instance. A reader that follows waits for it, as a watch does.
+      // For instance, the cluster has no quorum. A reader in follow mode waits for it, as a watch does.
       await sleep(PAUSE_MS, undefined, { signal: over }).catch(() => undefined);
       page = { ...page, entries: [], more: true };
     }
@@ -86,8 +87,8 @@ export async function* readJournal(
 }
 
 /**
- * Resolves when an entry from `next` on has changed after the revision, and may do so earlier. Returns the number of that
- * entry if it is known.
+ * Resolves when an entry at or after `next` has changed since the revision, and may resolve earlier. Returns the index
+ * of that entry if it is known.
  */
 async function aChange(
   watch: Parts['watch'],

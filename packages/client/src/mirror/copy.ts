@@ -1,16 +1,16 @@
-/** Entries in memory, in the order of their keys' bytes, as they were after one revision. */
+/** The in-memory state of a mirror: the entries as of one revision, in bytewise key order. */
 import { type Bytes, toBytes } from '../bytes.js';
 import { Entry } from '../entry.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 
-/** Called for each key that changes; one of `before` and `entry` is there. */
+/** Called for each key that changes. At least one of `before` and `entry` is defined. */
 export type OnChange = (name: string, before: Entry | undefined, entry: Entry | undefined) => void;
 
 export class Copy {
   revision = 0;
-  /** The entries by name: the key's bytes as text of one character each. */
+  /** The entries by key string (the key's bytes as a latin1 string). */
   private entries = new Map<string, Entry>();
-  /** The entries in order; null: keys came or went since they were sorted. */
+  /** The sorted key strings, or null if keys were added or deleted since the last sort. */
   private names: readonly string[] | null = [];
 
   constructor(private readonly onChange: OnChange) {}
@@ -23,14 +23,14 @@ export class Copy {
     return this.entries.get(nameOf(toBytes(key)));
   }
 
-  /** True if these are all keys, and none has changed since. */
+  /** True if these are exactly the keys in the copy, each with the same modRevision. */
   has(keys: readonly Entry[]): boolean {
     if (keys.length !== this.size) return false;
     return keys.every((key) => this.get(key.keyBytes)?.modRevision === key.modRevision);
   }
 
   all(): Entry[] {
-    // New keys are at the end, so that this costs little more than a look at each.
+    // New keys are at the end, so the array is nearly sorted and this takes little more than linear time.
     this.names ??= [...this.entries.keys()].sort((a, b) => (a < b ? -1 : 1));
     return this.names.map((name) => this.entries.get(name) as Entry);
   }
@@ -52,7 +52,7 @@ export class Copy {
     }
   }
 
-  /** Takes all events after the copy's revision up to `revision`. Older ones may be among them. */
+  /** Applies all events after the copy's revision, up to `revision`. Older events may be included, and are skipped. */
   advance(events: readonly WatchEvent[], revision: number): void {
     const reached = this.revision;
     this.revision = Math.max(reached, revision);

@@ -1,30 +1,33 @@
 /**
- * The changes that a reader of a mirror has not read yet: the latest one of each key.
+ * Coalesces the changes that a reader of a mirror has not read yet, keeping only the latest change of each key.
  *
- * Why memory is bounded: there is at most one change for each key, and only for keys that the reader has seen or
- * that are there now. A key that came and went between two reads is not told.
+ * Why memory is bounded: there is at most one change for each key, and only for keys that the reader has seen or that
+ *   exist now. A key that was created and deleted between two reads is not reported.
  */
 import type { Entry } from '../entry.js';
 
 /** A key that has changed. */
 export interface MirrorChange {
-  /** The key as text. Bytes that are not valid UTF-8 show as U+FFFD; keyBytes has them as they are. */
+  /** The key as text. Bytes that are not valid UTF-8 appear as U+FFFD; keyBytes has the raw bytes. */
   readonly key: string;
   readonly keyBytes: Uint8Array;
-  /** What the key holds now. Undefined: it was deleted. */
+  /** The key's current entry, or undefined if it was deleted. */
   readonly entry: Entry | undefined;
 }
 
 export class LatestChanges {
   private readonly waiting = new Map<string, { readonly change: MirrorChange; readonly wasThere: boolean }>();
-  /** Goes on after the changes that were taken. A new iterator would first pass all that were deleted. */
+  /** Resumes after the changes already taken. A new iterator would first have to skip all deleted map entries. */
   private next = this.waiting.entries();
 
-  /** A key changed from `before` to `entry`; one of them is there. `name` is unique for each key. */
+  /**
+   * Records that a key changed from `before` to `entry`, at least one of which is defined. `name` is unique for each
+   * key.
+   */
   note(name: string, before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '', keyBytes = new Uint8Array(0) } = entry ?? before ?? {};
     const wasThere = this.waiting.get(name)?.wasThere ?? before !== undefined;
-    // A changed key keeps its place in the order. So a key that changes all the time is read, too.
+    // A changed key keeps its position in the order, so a key that changes constantly is still read.
     if (entry !== undefined || wasThere)
       this.waiting.set(name, { change: { key, keyBytes, entry }, wasThere });
     else this.waiting.delete(name);

@@ -1,12 +1,12 @@
 /**
- * A part of the data in memory, kept up to date.
+ * A mirror: an in-memory cache of a key range, kept up to date by a watch.
  *
  * Rule: at any time, the copy equals what a scan of the range at `revision` returns.
- * Why it holds: the copy begins with a scan of one revision, and a watch tells every event after it, in order and
- *   each once. Events are taken by whole revisions. If the watch comes too late for the history, another scan
- *   takes the place of the copy. What was already taken is skipped, so several sources may run side by side.
- * The test that catches a violation: mirror.test.ts compares the copy with a scan at the copy's revision, while
- *   leaders are killed, links are cut, and the reader sleeps past a compaction.
+ * Why it holds: the copy starts from a scan at one revision, and a watch delivers every later event, in order and
+ *   exactly once. Events are applied in whole revisions. If the history that the watch needs has been compacted, a new
+ *   scan replaces the copy. Events that were already applied are skipped, so several sources may run concurrently.
+ * The test that catches a violation: mirror.test.ts compares the copy with a scan at the copy's revision, while leaders
+ * are killed, links are cut, and the reader sleeps past a compaction.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { checkNoOptions, checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
@@ -21,23 +21,23 @@ import { WatchReader } from '../watch/watch-reader.js';
 import { Copy, type OnChange } from './copy.js';
 import { LatestChanges, type MirrorChange } from './latest-changes.js';
 
-/** For parts of the client that build on a mirror. */
+/** Callbacks for client features that are built on a mirror. */
 export interface MirrorFeed {
-  /** A key has changed. From the watch, all changes come, in their order. */
+  /** Called when a key has changed. Changes that come from the watch are all reported, in order. */
   readonly onChange?: OnChange;
-  /** Another scan took the place of the copy, so changes may have been missed. */
+  /** Called when a new scan has replaced the copy, so changes may have been missed. */
   readonly onReplaced?: () => void;
-  /** Called after each step, and when the mirror has ended. */
+  /** Called after each update, and when the mirror has ended. */
   readonly onStep?: () => void;
 }
 
 /** The keys that match all of prefix, from and to; `{ prefix: '' }` is every key. */
 export interface MirrorOptions extends RangeOptions, OperationOptions {}
 
-/** What the cluster holds at a revision. */
+/** The cluster's state of the range at a revision. */
 interface Present {
   readonly revision: number;
-  /** Null: there are too many to look at each. */
+  /** Null if there are too many keys to compare individually. */
   readonly keys: readonly Entry[] | null;
 }
 
@@ -46,21 +46,21 @@ const PAUSE_MS = 250;
 const FEW_KEYS = 500;
 /** How long sync() waits for the watch before it reads the history. */
 const WATCH_MS = 100;
-/** How often the first scan may lose its revision to a compaction. */
+/** How many times the initial scan may fail because its revision was compacted. */
 const COMPACTIONS_MAX = 3;
 
 /**
- * `kv.mirror({ prefix })`: a part of the data in memory, always up to date. Reads ask nobody. They may be behind
- * by the time that an event takes; after sync() they are not.
+ * `kv.mirror({ prefix })`: a continuously updated in-memory copy of a key range. Reads are local and send no request.
+ * They may lag by the delivery time of an event; after sync() they do not.
  */
 export class Mirror {
   /**
-   * Fires when the mirror cannot go on: its token lost the right to read, another cluster took the place of this
-   * one, or the client was closed. Its reason is the KvdError, which all reads throw from then on.
+   * Fires when the mirror cannot continue: its token lost read permission, another cluster replaced this one, or the
+   * client was closed. Its reason is the KvdError, which all reads throw from then on.
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
-  /** Fires when nothing more is wanted. */
+  /** Fires when the mirror has ended, to stop its background work. */
   private readonly over = new AbortController();
   private readonly copy = new Copy((name, before, entry) => {
     for (const { changes } of this.readers) changes.note(name, before, entry);
@@ -70,11 +70,11 @@ export class Mirror {
     readonly changes: LatestChanges;
     readonly reader: WatchReader<MirrorChange>;
   }>();
-  /** The events of a revision that has arrived in part. */
+  /** The events of a revision that has only partly arrived. */
   private begun: readonly WatchEvent[] = [];
-  /** Called at the next step. */
+  /** Callbacks to run at the next update. */
   private readonly waiting: (() => void)[] = [];
-  /** Why reads are refused. */
+  /** The error that reads throw once the mirror has ended. */
   private refusal: KvdError | null = null;
 
   private constructor(
@@ -85,7 +85,7 @@ export class Mirror {
     this.signal = this.lost.signal;
   }
 
-  /** @internal Resolves when the mirror is whole. */
+  /** @internal Resolves when the initial load is complete. */
   static async open(parts: Parts, options: MirrorOptions, feed: MirrorFeed = {}): Promise<Mirror> {
     checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
     const { prefix, from, to } = options;
@@ -104,7 +104,7 @@ export class Mirror {
     return this.copy.get(key);
   }
 
-  /** All entries, in the order of their keys' bytes. */
+  /** All entries, in bytewise key order. */
   entries(): Entry[] {
     checkNoOptions('entries', arguments[0]);
     this.check();
@@ -117,15 +117,15 @@ export class Mirror {
     return this.copy.size;
   }
 
-  /** The mirror is what the cluster held after this revision. */
+  /** The revision whose state the mirror reflects. */
   get revision(): number {
     this.check();
     return this.copy.revision;
   }
 
   /**
-   * The keys that change from this call on. A slow reader gets the latest of each key. The loop ends without an
-   * error when the mirror or the client is closed.
+   * Iterates over the keys that change after this call. A slow reader gets only the latest change of each key. The loop
+   * ends without an error when the mirror or the client is closed.
    */
   changes(): AsyncIterableIterator<MirrorChange> {
     checkNoOptions('changes', arguments[0]);
@@ -144,7 +144,7 @@ export class Mirror {
     return reader;
   }
 
-  /** Resolves when the mirror has everything that was acknowledged before this call. */
+  /** Resolves when the mirror includes every write that was acknowledged before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
     this.check();
     const reads = { ...options, consistency: 'linearizable' } as const;
@@ -159,7 +159,7 @@ export class Mirror {
     this.check();
   }
 
-  /** Ends the mirror and the loops over its changes. */
+  /** Closes the mirror and ends all loops over its changes. */
   close(): void {
     checkNoOptions('close', arguments[0]);
     if (this.refusal !== null) return;
@@ -167,7 +167,10 @@ export class Mirror {
     this.end();
   }
 
-  /** The watch may take a while, as at a replica that is cut off. So this reads what it has not told yet. */
+  /**
+   * Reads from the history the events that the watch has not delivered yet. The watch may lag, as on a partitioned
+   * replica.
+   */
   private async catchUp(revision: number, reads: OperationOptions): Promise<void> {
     const { range, copy } = this;
     const history = this.parts.reads.history({ ...range, ...reads, fromRevision: copy.revision + 1 });
@@ -183,8 +186,8 @@ export class Mirror {
   }
 
   /**
-   * Reads the present revision, and the keys if they are few. It reads them from the mirror's own range, because a token
-   * may have no right to others.
+   * Reads the current revision, and the keys if there are few. It reads the mirror's own range, because the token may
+   * have no permission for other keys.
    */
   private async readPresent(reads: OperationOptions): Promise<Present> {
     const limit = this.copy.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
@@ -193,9 +196,9 @@ export class Mirror {
   }
 
   /**
-   * Waits until the copy is at `revision`, and resolves with true. If the copy has the same keys with the
-   * same revisions, it is up to date already. Otherwise the watch must bring the changes: false if it does
-   * not in time.
+   * Waits until the copy has reached `revision`, and resolves with true. If the copy has the same keys with the same
+   * revisions, it is already up to date. Otherwise the watch must deliver the changes; resolves with false if it does
+   * not do so in time.
    */
   private async comesTo({ revision, keys }: Present): Promise<boolean> {
     const { copy } = this;
@@ -226,7 +229,7 @@ export class Mirror {
         const watch = this.parts.watch({ ...this.range, fromRevision, progress: true, signal });
         this.begun = [];
         for await (const batch of watch.batches()) this.take(batch);
-        // Only the program ends a watch without an error.
+        // Only the application can end a watch without an error.
         this.fail(new KvdError('KVD_CLOSED', 'the client was closed'));
       } catch (error) {
         if (hasCode(error, 'KVD_COMPACTED')) await this.reload();
@@ -243,7 +246,7 @@ export class Mirror {
     this.serve();
   }
 
-  /** The history that the watch wanted is gone. */
+  /** Reloads the range after the history that the watch needed was compacted. */
   private async reload(): Promise<void> {
     const { signal } = this.over;
     while (!signal.aborted) {
@@ -289,7 +292,7 @@ export class Mirror {
     this.serve();
   }
 
-  /** @throws KvdError The mirror is not kept up to date any more */
+  /** @throws KvdError The mirror is no longer kept up to date */
   private check(): void {
     if (this.refusal !== null) throw this.refusal;
   }

@@ -1,7 +1,6 @@
 /**
- * Gets a lock, an office or a permit: takes a place in the queue (queue.ts), and waits for its turn. Each
- * contender watches only the key of the one that it waits for, so only the next in line wakes up when that
- * one leaves.
+ * Acquires a lock, leadership or a semaphore permit: joins the wait queue (queue.ts) and waits until it is admitted.
+ * Each contender watches only the key of the contender that blocks it, so a release wakes only the next in line.
  */
 import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';
@@ -16,45 +15,48 @@ import { Patience } from './patience.js';
 import { isSomebodys, keyOf, markOf, obstacleOf, queueOf } from './queue.js';
 import type { WaitingRooms } from './waiting-room.js';
 
-/** What is contended for. */
+/** The lock, election or semaphore to acquire. */
 export interface Place {
   /** The prefix of the contenders' keys. */
   readonly prefix: string;
-  /** Names it in messages. */
+  /** Its description in error messages. */
   readonly what: string;
-  /** How many may be in at once, as far as this contender is concerned. */
+  /** The capacity: how many concurrent holders this contender allows. */
   readonly room: number;
-  /** Where to wait until anybody leaves a semaphore. Absent: it is a lock or an office. */
+  /**
+   * For a semaphore, the shared waiter lists in which to wait for any holder to leave. Absent for a lock or an
+   * election.
+   */
   readonly rooms?: WaitingRooms;
-  /** True if it is given back when the client is closed. */
+  /** True if it is released when the client is closed. */
   readonly isGivenBack?: boolean;
 }
 
 export interface ContendOptions extends OperationOptions {
-  /** Time in ms after which a holder that is gone loses ownership. Default: 10,000. */
+  /** The TTL in ms, after which an unreachable holder loses ownership. Default: 10,000. */
   readonly ttlMs?: number;
-  /** Time to wait for the lock or office in ms. Default: no limit. */
+  /** How long to wait for the lock or leadership, in ms. Default: no limit. */
   readonly timeoutMs?: number;
-  /** Reject with KVD_CONDITION_FALSE instead of waiting while somebody else is the owner. Default: false. */
+  /** Reject with KVD_CONDITION_FALSE instead of waiting if another client is the owner. Default: false. */
   readonly tryOnce?: boolean;
   readonly principal?: string;
   readonly reason?: string;
 }
 
 const DEFAULT_TTL_MS = 10_000;
-/** Errors that mean a lost place in the queue. A new place can be taken. */
+/** Errors that mean that the position in the queue was lost. The contender can queue again. */
 const LOST_PLACE: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
   'KVD_LEASE_NOT_FOUND',
   'KVD_SESSION_EXPIRED',
   'KVD_FENCED',
 ]);
-/** Limit of the value that an owner stores under its key. */
+/** The size limit of the value that an owner stores under its key. */
 const OWNER_BYTES_MAX = 32 * 1024;
 
 /**
- * Waits until this client is an owner. A contender that loses its place in the queue, as when the cluster was away for
- * longer than ttlMs, takes a new one.
+ * Waits until this client is an owner. A contender that loses its position in the queue, as when the cluster was
+ * unavailable for longer than ttlMs, queues again.
  */
 export async function contend(
   parts: Parts,
@@ -65,7 +67,7 @@ export async function contend(
   const { what } = place;
   const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...rest } = options;
   checkOptions(rest);
-  // A refused fenced write returns this value, and the cluster keeps that result for retries.
+  // A rejected fenced write returns this value, and the cluster keeps that result for retries.
   const { length } = toBytes(value, 'value');
   if (length > OWNER_BYTES_MAX) throw tooLarge(what, length);
   if (signal?.aborted) throw withCause(new KvdError('KVD_CLOSED', `${what}: aborted`), signal.reason);
@@ -80,8 +82,8 @@ export async function contend(
       } catch (error) {
         if (patience.signal.aborted) throw patience.signal.reason;
         if (!mayPass(error)) throw error;
-        // Without a timeout of its own, only waiting in the queue may last for ever: a contender that never
-        // was in the queue, or tries once, gets the error.
+        // Without an explicit timeout, only the wait in the queue may last forever: a contender that was never in the
+        // queue, or that tries only once, gets the error.
         if (timeoutMs === undefined && (tryOnce || !patience.hasLease)) throw error;
       }
       await patience.pause();
@@ -91,7 +93,7 @@ export async function contend(
   }
 }
 
-/** Takes one place in the queue and waits for its turn. */
+/** Joins the queue once and waits until it is admitted. */
 async function queueUp(
   parts: Parts,
   place: Place,
@@ -114,7 +116,7 @@ async function queueUp(
     keep();
     const { aborted: isLost, reason } = lease.signal;
     if (isLost) {
-      // The contender's key may still exist in the cluster, and hold up the next.
+      // The contender's key may still exist in the cluster and block the next contender.
       void leave(lease, ttlMs);
       throw isFinal(reason)
         ? reason
@@ -131,7 +133,8 @@ function mayPass(error: unknown): boolean {
 }
 
 /**
- * Waits for the grant even if the contender gives up meanwhile, and then revokes it: no lease is left behind.
+ * Grants a lease. If the contender gives up in the meantime, the grant is still awaited and then revoked, so that no
+ * lease is leaked.
  */
 async function grantUnless(leases: Leases, ttlMs: number, givenUp: AbortSignal): Promise<Lease> {
   const grant = leases.grant({ ttlMs, keepAlive: true });
@@ -161,7 +164,7 @@ class Contender {
     private readonly parts: Parts,
     private readonly place: Place,
     private readonly lease: Lease,
-    /** Fires when waiting has become useless. */
+    /** Fires when there is no point in waiting any longer. */
     private readonly givenUp: AbortSignal,
   ) {
     this.key = keyOf(place.prefix, lease.id, place.room);
@@ -183,7 +186,7 @@ class Contender {
       if (own === undefined) throw new KvdError('KVD_LOCK_LOST', `${what}: the place in the queue is gone`);
       const obstacle = obstacleOf(queue, at);
       if (obstacle === 'nothing') {
-        // The lease may have ended while this process was stopped.
+        // The lease may have expired while this process was suspended.
         this.lease.checkTime();
         givenUp.throwIfAborted();
         const ownership = new Ownership(parts, what, key, own.createRevision, this.lease);
@@ -224,7 +227,7 @@ class Contender {
     try {
       for await (const event of watch) if (event.type === 'delete') return;
     } catch (error) {
-      // The events of the other's key are compacted: read the queue again.
+      // The events of the blocking key have been compacted: read the queue again.
       unlessCompacted(error);
     }
   }
@@ -233,8 +236,8 @@ class Contender {
 const NOTHING_READ: { readonly entries: Entry[]; readonly revision: number } = { entries: [], revision: 0 };
 
 /**
- * For a read that can be repeated because its revision was compacted meanwhile. @throws unknown Any other
- * error
+ * The error handler for a read that can be repeated if its revision was compacted in the meantime.
+ * @throws unknown Any other error
  */
 function unlessCompacted(error: unknown): typeof NOTHING_READ {
   if (error instanceof KvdError && error.code === 'KVD_COMPACTED') return NOTHING_READ;

@@ -1,5 +1,6 @@
 /**
- * Elections: one leader at a time, which everybody can see. Candidates queue as for a lock (queue.ts).
+ * Leader election: at most one leader at a time, visible to all clients. Candidates queue as they do for a lock
+ * (queue.ts).
  */
 import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { isTimeout } from '../dispatch/abort.js';
@@ -36,8 +37,8 @@ export class Leadership extends Fenced {
   }
 
   /**
-   * Changes the value that others see.
-   * @throws KvdError KVD_LOCK_LOST: this client no longer leads
+   * Changes the value that other clients see.
+   * @throws KvdError KVD_LOCK_LOST: this client is no longer the leader
    */
   async proclaim(value: Bytes, options?: MutationOptions): Promise<void> {
     await this.txn()
@@ -45,13 +46,13 @@ export class Leadership extends Fenced {
       .commit(options);
   }
 
-  /** Lets the next candidate lead. Does nothing when leadership is already lost. */
+  /** Passes leadership to the next candidate. Does nothing if leadership is already lost. */
   async resign(options?: MutationOptions): Promise<void> {
     await this.ownership.release(options);
   }
 }
 
-/** `kv.election(name)`: candidates for one office. */
+/** `kv.election(name)`: one named leader election. */
 export class Election {
   private readonly prefix: string;
 
@@ -71,16 +72,16 @@ export class Election {
     return new Leadership(this.name, this.parts.writes, ownership);
   }
 
-  /** Reads who leads. Resolves with undefined when nobody does. */
+  /** Reads the current leader. Resolves with undefined if there is none. */
   async leader(options?: ReadOptions): Promise<Leader | undefined> {
     const { entries } = await this.candidates(options);
     return toLeader(firstOf(new Map(entries.map((e) => [e.key, candidateOf(e.key, e)])), this.prefix));
   }
 
   /**
-   * Follows the election: yields the current leader, and again after every change of leader or value;
-   * undefined while nobody leads. No change is left out, however slowly they are read. Ends without an error
-   * when the signal fires or the client is closed, as a Watch does.
+   * Observes the election: yields the current leader, and again after every change of leader or value; yields undefined
+   * while there is no leader. No change is skipped, however slow the reader is. Ends without an error when the signal
+   * fires or the client is closed, as a Watch does.
    */
   observe(options: OperationOptions = {}): AsyncIterableIterator<Leader | undefined> {
     // Leaving the loop must work while the next leader is awaited.
@@ -122,7 +123,7 @@ export class Election {
             const key = event.keyText();
             if (event.type === 'delete') known.delete(key);
             else known.set(key, candidateOf(key, event));
-            // Only the state after a whole revision counts: nobody led in between.
+            // Only the state after a whole revision counts: intermediate states never had a leader of their own.
             const next = events[at + 1];
             if (next === undefined ? more : next.modRevision === event.modRevision) continue;
             const leader = firstOf(known, this.prefix);
@@ -138,8 +139,8 @@ export class Election {
   }
 
   /**
-   * Reads all candidates. Returns null when the program has ended the iteration. The first read fails as
-   * every read does; later ones are repeated until they succeed.
+   * Reads all candidates. Returns null if the application has ended the iteration. The first read fails like any other
+   * read; later reads are retried until they succeed.
    */
   private async present(
     options: OperationOptions & { readonly signal: AbortSignal },
@@ -156,7 +157,7 @@ export class Election {
     }
   }
 
-  /** Has the program ended the iteration, by the signal or by closing the client? */
+  /** Whether the application has ended the iteration, through the signal or by closing the client. */
   private isEnded(signal: AbortSignal): boolean {
     const { over } = this.parts;
     return (

@@ -1,6 +1,4 @@
-/**
- * Writes that the cluster does only while their writer is the owner of a lock or an office (ownership.ts).
- */
+/** Fenced writes, which the cluster applies only while the writer holds a lock or leadership (ownership.ts). */
 import { checkNoOptions, KvdError } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import type { DeleteOptions, PutOptions } from '../options.js';
@@ -11,22 +9,21 @@ import { deleteBy, type KeyOrPrefix, putBy, type Writes } from '../writes.js';
 import type { DeleteResult, PutResult } from '../results.js';
 
 /**
- * Common base of a lock that is held and of leadership.
+ * The base class of a held lock and of leadership.
  *
- * Its put(), delete() and txn() are refused with KVD_LOCK_LOST by the state machine as soon as the owner is
- * somebody else or nobody, even if this process was stopped meanwhile and does not know it yet. Other writes
- * are not fenced. To guard something outside of the cluster, send the token along, and refuse there whatever
- * comes with a lower token than the highest one seen.
+ * The state machine rejects its put(), delete() and txn() with KVD_LOCK_LOST as soon as this client is no longer the
+ * owner, even if this process was suspended and has not noticed yet. Other writes are not fenced. To protect a resource
+ * outside the cluster, send the fencing token with each request, and have the resource reject any request whose token
+ * is lower than the highest it has seen.
  */
 export abstract class Fenced {
   /** Fencing token: a revision. Each owner has a higher one than those before it. */
   readonly token: number;
-  /** The owner's key in the cluster. It belongs to the owner's lease; its createRevision is `token`. */
+  /** The owner's key in the cluster. It is attached to the owner's lease; its createRevision is `token`. */
   readonly key: string;
   /**
-   * Fires when ownership is lost, but not when it is given up. Its reason is a KvdError: KVD_LOCK_LOST when
-   * the lease was not kept alive in time or the key was deleted, KVD_WRONG_CLUSTER when another cluster has
-   * taken the place of this one.
+   * Fires when ownership is lost, but not when it is released. Its reason is a KvdError: KVD_LOCK_LOST if the lease was
+   * not renewed in time or the key was deleted, KVD_WRONG_CLUSTER if another cluster has replaced this one.
    */
   readonly signal: AbortSignal;
 
@@ -40,19 +37,19 @@ export abstract class Fenced {
     this.signal = ownership.signal;
   }
 
-  /** As kv.put(), as long as this client is the owner. */
+  /** Like kv.put(), but only while this client is the owner. */
   put(key: Bytes, value: Bytes, options?: PutOptions): Promise<PutResult> {
     return putBy(this.transact, key, value, options);
   }
 
-  /** As kv.delete(), as long as this client is the owner. */
+  /** Like kv.delete(), but only while this client is the owner. */
   delete(key: KeyOrPrefix, options?: DeleteOptions): Promise<DeleteResult> {
     return deleteBy(this.transact, key, options);
   }
 
   /**
-   * As kv.txn(), as long as this client is the owner. The `else` branch may only read: it is also taken when
-   * the ownership is lost.
+   * Like kv.txn(), but only while this client is the owner. The `else` branch may only read, because it is also taken
+   * when ownership is lost.
    */
   txn(): TxnBuilder {
     checkNoOptions('txn', arguments[0]);

@@ -1,4 +1,4 @@
-/** Locks: one holder at a time or many that share, in the order in which they asked. See queue.ts. */
+/** Distributed locks, exclusive or shared (read-write locks), granted in FIFO order. See queue.ts. */
 import type { Bytes } from '../bytes.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions } from '../options.js';
@@ -10,13 +10,13 @@ import type { Writes } from '../writes.js';
 
 export interface LockOptions extends ContendOptions {
   /**
-   * Text or bytes for people, such as the holder's name, stored under the holder's key. Up to 32 KiB.
-   * Default: empty.
+   * Informational text or bytes, such as the holder's name, stored under the holder's key. Up to 32 KiB. Default:
+   * empty.
    */
   readonly value?: Bytes;
   /**
-   * Shares the lock with all others that do: many readers, or one writer. The tokens of those who share it at the
-   * same time do not order them. Default: false.
+   * Acquires the lock in shared mode: there can be many readers, or one writer. The fencing tokens of concurrent shared
+   * holders do not order them. Default: false.
    */
   readonly shared?: boolean;
 }
@@ -35,25 +35,25 @@ export class Lock extends Fenced {
     super(writes, ownership);
   }
 
-  /** Gives the lock to the next in the queue. Does nothing when it is already lost. */
+  /** Releases the lock to the next waiter. Does nothing if it is already lost. */
   async release(options?: MutationOptions): Promise<void> {
     await this.ownership.release(options);
   }
 }
 
-/** `kv.lock`: takes locks. */
+/** `kv.lock`: acquires locks. */
 export class Locks {
   /** @internal */
   constructor(private readonly parts: Parts) {}
 
   /**
-   * Waits for a lock. Locks are given in the order in which they were asked for. If the place in the queue is
-   * lost, as when the cluster is away for longer than ttlMs, a new one is taken. Release the lock before
-   * closing the client: otherwise it stays held until its lease ends.
+   * Waits for a lock. Locks are granted in the order in which they were requested. If the position in the queue is
+   * lost, as when the cluster is unavailable for longer than ttlMs, the client queues again. Release the lock before
+   * closing the client: otherwise it stays held until its lease expires.
    *
-   * @throws KvdError KVD_TIMEOUT: the lock was not free within timeoutMs, or no lease was granted.
-   *   KVD_CONDITION_FALSE: somebody else holds it, and tryOnce is set. KVD_CLOSED: the signal fired.
-   *   KVD_UNAVAILABLE: the cluster could not be asked.
+   * @throws KvdError KVD_TIMEOUT: the lock was not free within timeoutMs, or no lease was granted. KVD_CONDITION_FALSE:
+   *   another client holds it, and tryOnce is set. KVD_CLOSED: the signal fired. KVD_UNAVAILABLE: the cluster could not
+   *   be reached.
    */
   async acquire(name: string, options: LockOptions = {}): Promise<Lock> {
     if (typeof name !== 'string' || name === '') throw bad('a lock needs a name');

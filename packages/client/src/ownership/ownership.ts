@@ -1,9 +1,9 @@
 /**
- * Ownership of a lock, an office or a permit. contender.ts gets it.
+ * Ownership of a lock, leadership or a semaphore permit. contender.ts acquires it.
  *
- * The create revision of the owner's key is the fencing token. Fenced writes compare it, so the state machine refuses
- * those of a former owner, whatever that owner believes. The signal that ownership is lost is a courtesy: safety does
- * not depend on it.
+ * The create revision of the owner's key is the fencing token. Fenced writes compare it, so the state machine rejects
+ * the writes of a former owner, even one that considers itself the owner. The signal that reports lost ownership is
+ * advisory: safety does not depend on it.
  */
 import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import type { Belongings } from '../belongings.js';
@@ -15,41 +15,39 @@ import { compare } from '../txn.js';
 import type { Watch } from '../watch/watch.js';
 import type { Writes } from '../writes.js';
 
-/** The parts of the client that are needed here. */
+/** The client internals that locks, elections and the other higher-level features depend on. */
 export interface Parts {
   readonly reads: Reads;
   readonly writes: Writes;
   readonly leases: Leases;
-  /**
-   * Fires when the client is closed or can do nothing any more. Its reason is the error for all later calls.
-   */
+  /** Fires when the client is closed or no longer usable. Its reason is the error for all later calls. */
   readonly over: AbortSignal;
-  /** Time in ms for an operation that sets none. */
+  /** The default timeout of an operation, in ms. */
   readonly timeoutMs: number;
-  /** What is given back when the client is closed. */
+  /** The resources that are released when the client is closed. */
   readonly belongings: Belongings;
   watch(options: WatchOptions): Watch;
 }
 
-/** How long to wait for the lease of a contender that gives up to be revoked. */
+/** How long to wait for the revocation of the lease of a contender that gives up. */
 export const GOODBYE_MS = 2_000;
 
 /**
- * Deletes the contender's key by revoking its lease. If that fails the lease ends by itself, as nobody keeps
- * it alive.
+ * Deletes the contender's key by revoking its lease. If that fails, the lease expires on its own, because it is no
+ * longer kept alive.
  */
 export async function leave(lease: Lease, timeoutMs = GOODBYE_MS): Promise<void> {
   lease.stopKeepAlive();
   await lease.revoke({ timeoutMs: Math.min(timeoutMs, TIMEOUT_MS_MAX) }).catch(() => undefined);
 }
 
-/** Ownership of a lock or an office, until it is given up or lost. */
+/** Ownership of a lock or leadership, until it is released or lost. */
 export class Ownership {
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   private watch: Watch | null = null;
   private isOver = false;
-  /** Set while the cluster does not know yet that ownership was given up. */
+  /** Set while the cluster has not yet confirmed the release. */
   private isLeaving = false;
   private ended = (): void => undefined;
   private readonly onLeaseLost = (): void =>
@@ -65,50 +63,50 @@ export class Ownership {
   ) {
     this.signal = this.lost.signal;
     lease.signal.addEventListener('abort', this.onLeaseLost, { once: true });
-    // The lease may have ended before the listener was added.
+    // The lease may have been lost before the listener was added.
     if (lease.signal.aborted) this.onLeaseLost();
   }
 
-  /** Notices when the owner's key is deleted. The key existed at `revision`. */
+  /** Watches for the deletion of the owner's key. The key existed at `revision`. */
   guard(revision: number): void {
     if (this.isOver) return;
     this.watch = this.parts.watch({ key: this.key, fromRevision: revision + 1 });
     void this.follow(this.watch);
   }
 
-  /** Calls `ended` once, when ownership is given up or lost. */
+  /** Calls `ended` once, when ownership is released or lost. */
   onEnd(ended: () => void): void {
     if (this.isOver) ended();
     else this.ended = ended;
   }
 
-  /** The client is about to be closed. */
+  /** Releases ownership because the client is about to close. */
   async giveBack(): Promise<void> {
     this.lose('the client was closed', new KvdError('KVD_CLOSED', 'the client was closed'));
     await leave(this.lease);
   }
 
-  /** Holds as long as this client is the owner. */
+  /** A transaction condition that holds as long as this client is the owner. */
   get condition(): Compare {
     return compare.createRevision(this.key, '=', this.token);
   }
 
-  /** @throws KvdError KVD_LOCK_LOST: ownership is over */
+  /** @throws KvdError KVD_LOCK_LOST: ownership has ended */
   check(): void {
-    // The timer that notices the end of the lease may be late, as after this process was stopped.
+    // The timer that detects lease expiry may be late, as after this process was suspended.
     if (!this.isOver) this.lease.checkTime();
     if (this.isOver) throw this.refusal();
   }
 
-  /** To be called when the cluster refused a fenced write. Returns the error for it. */
+  /** Must be called when the cluster has rejected a fenced write. Returns the error to throw. */
   refused(): KvdError {
     this.lose('the cluster has another owner, or none', undefined);
     return this.refusal();
   }
 
   /**
-   * Gives ownership to the next in the queue. If that fails it can be called again; in any case the lease
-   * ends by itself.
+   * Releases ownership to the next waiter. If that fails, it can be called again; in any case the lease expires on its
+   * own.
    */
   async release(options: MutationOptions | undefined): Promise<void> {
     checkOptions(options);
@@ -135,7 +133,7 @@ export class Ownership {
   private lose(why: string, cause: unknown): void {
     if (this.isOver) return;
     this.end();
-    // The owner's key may still exist, and hold up the next.
+    // The owner's key may still exist and block the next contender.
     if (!isFinal(cause)) void leave(this.lease);
     const code = isWrongCluster(cause) ? cause.code : 'KVD_LOCK_LOST';
     this.lost.abort(withCause(new KvdError(code, `${this.what} is lost: ${why}`), cause));
@@ -158,7 +156,7 @@ export class Ownership {
     }
   }
 
-  /** The events of the key are compacted: reads whether the key still exists. */
+  /** Reads whether the key still exists, after its events were compacted. */
   private async lookAgain(): Promise<void> {
     try {
       const options = {
@@ -170,12 +168,12 @@ export class Ownership {
       if (entry?.createRevision === this.token) this.guard(revision);
       else this.lose('its key was deleted', undefined);
     } catch {
-      // The lease is lost or the client closed, and the signal says so.
+      // The lease is lost or the client is closed, which the signal already reports.
     }
   }
 }
 
-/** True if the client can do nothing any more after this error. */
+/** True if the client is no longer usable after this error. */
 export function isFinal(cause: unknown): cause is KvdError {
   return isWrongCluster(cause) || (cause instanceof KvdError && cause.code === 'KVD_CLOSED');
 }

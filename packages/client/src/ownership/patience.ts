@@ -1,20 +1,20 @@
 /**
- * How long a contender waits for a lock or an office, including all places in the queue that it loses
- * meanwhile.
+ * The deadline for acquiring a lock or leadership. It covers the whole wait, including any times that the contender
+ * loses its position and queues again.
  */
 import { KvdError, withCause } from '@kvd/protocol';
 import { onAbort } from '../dispatch/abort.js';
 
-/** Pause between losing a place in the queue and taking the next. */
+/** The delay between losing a position in the queue and queuing again. */
 const PAUSE_MS = 250;
 
 export class Patience {
   /**
-   * Fires when waiting is over: the time is up, the caller's signal fired, or the client can do nothing any
-   * more. Its reason is the error to end with.
+   * Fires when the wait ends: the timeout has elapsed, the caller's signal has fired, or the client is no longer
+   * usable. Its reason is the error to throw.
    */
   readonly signal: AbortSignal;
-  /** Has the contender ever been in the queue? */
+  /** Whether the contender has ever been in the queue. */
   hasLease = false;
   private readonly controller = new AbortController();
   private readonly sources: readonly (() => void)[];
@@ -42,7 +42,10 @@ export class Patience {
     this.timer = timeoutMs === undefined ? undefined : setTimeout(onLate, timeoutMs);
   }
 
-  /** Waits before the next place is taken. @throws KvdError Waiting is over */
+  /**
+   * Waits before the contender queues again.
+   * @throws KvdError The wait has ended
+   */
   async pause(): Promise<void> {
     await new Promise<void>((resolve) => {
       const timer = setTimeout(() => {

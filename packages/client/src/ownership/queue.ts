@@ -1,25 +1,27 @@
 /**
- * Decides which contenders may enter, of those that queue for a lock, an office or a semaphore. Pure.
+ * Decides which contenders in the wait queue of a lock, election or semaphore are admitted. Pure.
  *
- * Each contender has a lease, and a key that ends in the lease's id and belongs to the lease. The keys queue in the
- * order of their create revisions. Each contender says how many may be in at once as far as it is concerned, its
- * **room**: 1 for a lock or an office, any number for a shared lock, n for a semaphore.
+ * Each contender has a lease, and a key that ends in the lease's id and is attached to the lease. The keys are ordered
+ * by create revision. Each contender declares its **capacity** (`room`), the number of concurrent holders that it
+ * allows: 1 for an exclusive lock or an election, unlimited for a shared lock, n for a semaphore.
  *
- * Rule: a contender enters when fewer are before it than any of them, or itself, has room for.
- * Why it is safe: new contenders queue at the end, so who may enter once may always. Those who are in are the first of
- *   the queue. So the last of them saw everybody who is in, and nobody among them has room for fewer.
- * Nobody starves: whoever comes later waits for those before, and the first in the queue always enters.
+ * Rule: a contender is admitted when the number of contenders ahead of it is less than its own capacity and less than
+ *   the capacity of each of them.
+ * Why it is safe: new contenders join at the end, so a contender that is admissible stays admissible. The holders are a
+ *   prefix of the queue. The last holder therefore saw all other holders, and none of them has a capacity below their
+ *   number.
+ * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
  *
- * Clients of release 293d463 know only keys that end in a lease. They take every one for a contender with room for 1, and
- * wait for the key right before theirs. So a shared contender has such a key, and beside it a second one that tells the
- * others that it shares.
+ * Clients of release 293d463 recognize only keys that end in a lease id. They treat each as a contender with capacity
+ * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key
+ * that marks it as shared.
  *
- * The tests that catch a violation: queue.test.ts for the rule, with old clients in it, and ownership.test.ts with
+ * The tests that catch a violation: queue.test.ts for the rule, including old clients, and ownership.test.ts with
  * processes that are killed and paused.
  */
 import type { Entry } from '../entry.js';
 
-/** Room for any number. */
+/** Unlimited capacity. */
 export const SHARED = Number.POSITIVE_INFINITY;
 const LEASE_DIGITS = 16;
 const OWN_KEY = /^([0-9a-f]{16})(?:-(\d+))?$/;
@@ -52,18 +54,19 @@ export function contenders<E extends { readonly key: string; readonly createRevi
 }
 
 /**
- * False for a key that was created without a lease, as `kvctl restore-keys` does when the lease is over. It is nobody's, and
- * would block the queue for ever.
+ * False for a key that was created without a lease, as `kvctl restore-keys` does when the lease has expired. Such a key
+ * has no owner, and would block the queue forever.
  *
- * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is higher,
- *   and it counts, since its contender may be in.
- * Only for semaphores: for locks and offices, clients of release 293d463 take such a key for their own if it has its name.
+ * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is
+ *   higher and it still counts, because its contender may be a holder.
+ * Only for semaphores: for locks and elections, clients of release 293d463 treat such a key as their own if it has the
+ * same name.
  */
 export function isSomebodys({ lease, version }: Pick<Entry, 'lease' | 'version'>): boolean {
   return lease !== 0 || version > 1;
 }
 
-/** The queue that these keys make, oldest first. */
+/** Builds the wait queue from these keys, oldest first. */
 export function queueOf(
   entries: readonly { readonly key: string; readonly createRevision: number }[],
   prefix: string,
@@ -76,7 +79,7 @@ export function queueOf(
   });
 }
 
-/** How many of the queue are in. They are the first ones. */
+/** The number of admitted contenders. They are a prefix of the queue. */
 export function countInside(queue: readonly Contestant[]): number {
   let room = SHARED;
   const at = queue.findIndex((each, i) => {
@@ -87,8 +90,8 @@ export function countInside(queue: readonly Contestant[]): number {
 }
 
 /**
- * What the contender at index `at` waits for: 'nothing', a contender that must leave first, or 'anybody' who is in to
- * leave.
+ * Returns what blocks the contender at index `at`: 'nothing', a specific contender that must leave first, or 'anybody'
+ * if it waits for any holder to leave.
  */
 export function obstacleOf(queue: readonly Contestant[], at: number): Contestant | 'nothing' | 'anybody' {
   if (at < countInside(queue)) return 'nothing';

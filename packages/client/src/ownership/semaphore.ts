@@ -1,4 +1,4 @@
-/** Semaphores: n holders at a time, in the order in which they asked. See queue.ts. */
+/** Distributed semaphores: at most n holders at a time, admitted in FIFO order. See queue.ts. */
 import type { Bytes } from '../bytes.js';
 import { bad, checkObject } from '../checks.js';
 import type { MutationOptions } from '../options.js';
@@ -9,16 +9,16 @@ import type { Ownership, Parts } from './ownership.js';
 import type { WaitingRooms } from './waiting-room.js';
 
 export interface PermitOptions extends ContendOptions {
-  /** Text or bytes for people, such as the holder's name, stored under the holder's key. Up to 32 KiB. */
+  /** Informational text or bytes, such as the holder's name, stored under the holder's key. Up to 32 KiB. */
   readonly value?: Bytes;
 }
 
 /**
- * A permit that this client holds. It is kept alive in the background until release(), or until the client is closed.
- * If this process dies, it is free after ttlMs at the latest.
+ * A permit that this client holds. It is kept alive in the background until release() is called or the client is
+ * closed. If this process dies, the permit is freed after ttlMs at the latest.
  *
- * Writes through the permit are refused once it is lost. Its token does not say who came first, since several hold the
- * semaphore at once.
+ * Writes through the permit are rejected once it is lost. Its fencing token does not order the holders, because several
+ * hold the semaphore at once.
  */
 export class Permit extends Fenced {
   /** @internal */
@@ -30,13 +30,13 @@ export class Permit extends Fenced {
     super(writes, ownership);
   }
 
-  /** Gives the permit to the next in the queue. Does nothing when it is already lost. */
+  /** Releases the permit to the next waiter. Does nothing if it is already lost. */
   async release(options?: MutationOptions): Promise<void> {
     await this.ownership.release(options);
   }
 }
 
-/** `kv.semaphore(name, n)`: at most n at once. */
+/** `kv.semaphore(name, n)`: a semaphore with at most n concurrent holders. */
 export class Semaphore {
   /** @internal */
   constructor(

@@ -1,6 +1,6 @@
 /**
- * Where the contenders of this client wait until anybody leaves a semaphore. They share one mirror of the queue, so a
- * thousand of them cost the cluster as much as one.
+ * Lets this client's contenders wait for any holder to leave a semaphore. They share one mirror of the queue, so a
+ * thousand waiters put no more load on the cluster than one.
  */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { Mirror } from '../mirror/mirror.js';
@@ -10,7 +10,7 @@ import { countInside, isSomebodys, queueOf } from './queue.js';
 
 interface Waiter {
   readonly key: string;
-  /** The key was there at this revision. */
+  /** The key existed at this revision. */
   readonly since: number;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
@@ -54,11 +54,11 @@ class WaitingRoom {
   }
 
   private async open(): Promise<void> {
-    // A contender whose own time is over leaves by itself.
+    // A contender whose own timeout elapses removes itself.
     const options = { prefix: this.prefix, timeoutMs: TIMEOUT_MS_MAX };
     try {
       const mirror = await Mirror.open(this.parts, options, { onStep: () => this.look() });
-      // Everybody may have left meanwhile, and others may have come.
+      // All waiters may have left in the meantime, and others may have arrived.
       if (this.waiters.size === 0 || this.mirror !== null) mirror.close();
       else this.mirror = mirror;
       if (mirror.signal.aborted) throw mirror.signal.reason;
@@ -69,7 +69,7 @@ class WaitingRoom {
     }
   }
 
-  /** Looks at the queue in the next turn, once for all that happens in this one. */
+  /** Checks the queue in the next turn of the event loop, once for all changes in this turn. */
   private look(): void {
     if (this.isLooking) return;
     this.isLooking = true;
@@ -104,8 +104,8 @@ export class WaitingRooms {
   constructor(private readonly parts: Parts) {}
 
   /**
-   * Resolves when the contender with this key may enter, or its key is gone. The key was there at revision `since`.
-   * @throws unknown The signal's reason, or why the queue cannot be read
+   * Resolves when the contender with this key is admitted, or its key is gone. The key existed at revision `since`.
+   * @throws unknown The signal's reason, or the error from reading the queue
    */
   wait(prefix: string, key: string, since: number, signal: AbortSignal): Promise<void> {
     const room =

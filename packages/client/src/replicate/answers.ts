@@ -1,25 +1,25 @@
 /**
- * What apply() answered, for callers that ask again or have slept. Part of the replicated state: it depends on the order
- * of the commands alone.
+ * Caches the results of apply(), to deduplicate retried commands and to serve callers that missed their result while
+ * paused. Part of the replicated state: it depends only on the order of the commands.
  */
 
-/** `text` is the answer as JSON, null for undefined; or the message with which the command was refused. */
+/** `text` is the result as JSON (null for undefined), or the message with which the command was rejected. */
 export interface Answer {
   readonly code: 'done' | 'KVD_REJECTED' | 'KVD_OVERLOADED';
   readonly text: string | null;
-  /** Why the answer to a command that was done cannot be told. */
+  /** Why the result of an applied command cannot be returned. */
   readonly problem?: string;
 }
 
-/** How long the answer to an id is kept. */
+/** How long the result for a command id is kept. */
 const KEEP_MS = 3_600_000;
-/** Ids that are kept at once. */
+/** The maximum number of ids kept at a time. */
 const IDS_MAX = 100_000;
-/** Answers to the latest commands that are kept, with an id or without. */
+/** The number of most recent results that are kept, whether or not the command has an id. */
 const LATEST = 1_024;
 /**
- * A command moves the clock by at most this, so that answers are not too old at once after a replica with a wrong clock has
- * led the cluster.
+ * A command advances the clock by at most this much, so that results do not all expire at once after a replica with a
+ * wrong clock has been the leader.
  */
 const STEP_MS = 60_000;
 
@@ -40,12 +40,14 @@ export class Answers {
     this.latest = new Map(json.latest);
   }
 
-  /** The answer to a command; undefined if it is no longer known. */
+  /** Returns the result of a command, or undefined if it is no longer cached. */
   of(call: string, id: string | undefined): Answer | undefined {
     return this.latest.get(call) ?? (id === undefined ? undefined : this.ids.get(id)?.answer);
   }
 
-  /** Returns the answer to the id, or what `run` answers. `wallMs`: when the caller asked. */
+  /**
+   * Returns the cached result for the id, or else the result of `run`. `wallMs`: when the caller submitted the command.
+   */
   once(call: string, id: string | undefined, wallMs: number, run: () => Answer): Answer {
     this.clockMs = this.clockMs === 0 ? wallMs : this.clockMs + within(wallMs - this.clockMs, 0, STEP_MS);
     for (const [old, { atMs }] of this.ids) {

@@ -1,15 +1,16 @@
 /**
- * What one copy of a replicated object does for all: it makes snapshots, trims the log, and raises the version. Any copy
- * may do all of it at any time. To save work, the one that entered first does it. Every copy compares its state with the
- * snapshots.
+ * The maintenance that one copy of a replicated object performs for all: taking snapshots, trimming the log, and
+ * raising the version. Any copy may safely do all of it at any time; to save work, only the copy that joined first
+ * does. Every copy verifies its state against the snapshots.
  *
- * Versions. Rule: a version counts from one entry of the log on, which is written only if all copies that run know it.
- * Why it is safe: the entry is written on the condition that nobody has entered since the copies were read. A copy that
- *   enters later, or wakes up, finds the entry in the order and stops there.
+ * Versions. Rule: a version takes effect at one log entry, which is written only if all running copies support that
+ * version.
+ * Why it is safe: the entry is written on the condition that no copy has joined since the copies were read. A copy that
+ *   joins later, or resumes after a pause, reaches the entry in log order and stops there.
  *
- * Snapshots. Rule: the head names a whole snapshot, and every entry after it is in the log.
- * Why it holds: the head is written after the parts, and only in the place of an older one that was there before. Entries
- *   and older snapshots are deleted after that.
+ * Snapshots. Rule: the head points to a complete snapshot, and every entry after it is in the log.
+ * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
+ *   Entries and older snapshots are deleted after that.
  * The test that catches a violation: caretaker.test.ts.
  */
 import { journalDigits, type TxnParts } from '@kvd/protocol';
@@ -25,7 +26,7 @@ import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 /** A snapshot is due after this many entries, or after as many bytes as the last one has, but at least BYTES_MIN. */
 const ENTRIES = 1_000;
 const BYTES_MIN = 1024 * 1024;
-/** Marks that are remembered. A mark whose writer died gets no snapshot. */
+/** The number of snapshot marks that are remembered. A mark whose writer died never gets a snapshot. */
 const MARKS = 4;
 const TIMEOUT_MS = 60_000;
 
@@ -54,30 +55,30 @@ export class Caretaker {
     private readonly log: Mirror,
   ) {}
 
-  /** The copies that run. A key without a lease was put back by a restore. */
+  /** The running copies. A key without a lease was recreated by a restore. */
   private get running(): readonly Entry[] {
     return this.copies.entries().filter(({ lease }) => lease !== 0);
   }
 
-  /** True if this copy is the one that entered first. */
+  /** True if this copy is the one that joined first. */
   private get isFirst(): boolean {
     if (this.copies.signal.aborted) return false;
     const first = lowest(this.running.map(({ createRevision }) => createRevision));
     return this.copies.get(this.places.copies + this.me.id)?.createRevision === first;
   }
 
-  /** The highest version that all copies know. */
+  /** The highest version that all copies support. */
   get knownByAll(): number {
     return lowest(this.running.map((entry) => Number(entry.text())));
   }
 
-  /** A condition that holds if no copy has entered since `copies` was read. */
+  /** A condition that holds if no copy has joined since `copies` was read. */
   get nobodyEntered() {
     const { entered } = this.places;
     return compare.modRevision(entered, '=', this.copies.get(entered)?.modRevision ?? 0);
   }
 
-  /** Lets a higher version count, if all copies know one. Never rejects. */
+  /** Activates a higher version if all copies support one. Never rejects. */
   async raiseVersion(present: number): Promise<void> {
     if (this.isRaising || !this.isFirst) return;
     const version = this.knownByAll;
@@ -88,7 +89,7 @@ export class Caretaker {
     this.isRaising = false;
   }
 
-  /** An entry was applied. */
+  /** Counts an applied entry. */
   count(bytes: number): void {
     this.total = { entries: this.total.entries + 1, bytes: this.total.bytes + bytes };
   }
@@ -105,7 +106,7 @@ export class Caretaker {
     if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
   }
 
-  /** Entry `number` is a mark. */
+  /** Handles log entry `number`, which is a snapshot mark. */
   mark(number: number, writer: string, machine: Machine): void {
     const { moment } = machine;
     this.marks.set(number, { moment, counted: this.total });
@@ -123,10 +124,7 @@ export class Caretaker {
     this.isSaving = false;
   }
 
-  /**
-   * Takes note of a new current snapshot. Returns false if this copy had another state at that place in the
-   * order.
-   */
+  /** Records a new current snapshot. Returns false if this copy had a different state at that log position. */
   agreesWith(head: Head): boolean {
     const mark = this.marks.get(head.through);
     for (const number of this.marks.keys()) if (number <= head.through) this.marks.delete(number);
@@ -140,7 +138,7 @@ export class Caretaker {
     const id = places.newSnapshot(through);
     try {
       const before = log.get(places.head);
-      // While this copy was cut off, another one may have made a newer snapshot, and trimmed the log up to it.
+      // While this copy was partitioned, another copy may have taken a newer snapshot and trimmed the log up to it.
       if (before === undefined || (JSON.parse(before.text()) as Head).through >= through) return;
       const size = await writeSnapshot(parts, places, id, text, { timeoutMs: TIMEOUT_MS });
       const head: Head = { id, through, ...size, hash: hashOf(moment) };
@@ -149,7 +147,7 @@ export class Caretaker {
         success: [op.put(places.head, JSON.stringify(head))],
       });
       if (isNamed) await this.trim(id, through);
-      // With an unknown outcome, the head may name this snapshot.
+      // If the outcome is unknown, the head may point to this snapshot.
       else if (isNamed === false) await deleteSnapshots(parts, places, { only: id });
     } catch {
       // The next snapshot deletes what is left of this one.
@@ -165,7 +163,7 @@ export class Caretaker {
     await parts.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
   }
 
-  /** Says whether the conditions held; null: the request failed. It is tried again when it is due again. */
+  /** Returns whether the conditions held, or null if the request failed. It is retried the next time it is due. */
   private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean | null> {
     try {
       const options = { timeoutMs: TIMEOUT_MS };

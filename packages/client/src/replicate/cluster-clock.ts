@@ -1,13 +1,13 @@
 /**
- * The wall clock of the cluster, so that no process with a wrong clock moves the time of an object. Each change of a key
- * has the time at which the leader made it. This process counts on from there.
+ * An estimate of the cluster's wall clock, so that a process with a wrong clock cannot move an object's time. Every key
+ * change records the leader's time; this process extrapolates from one such timestamp.
  */
 import { KvdError } from '@kvd/protocol';
 import type { OperationOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
 
 export class ClusterClock {
-  /** The cluster's clock minus the monotonic one of this process. */
+  /** The cluster's clock minus this process's monotonic clock. */
   private aheadMs = 0;
 
   constructor(
@@ -16,7 +16,7 @@ export class ClusterClock {
     private readonly key: string,
   ) {}
 
-  /** The time in ms since 1970, or a moment before. */
+  /** The cluster's time in ms since 1970. It may be slightly behind. */
   get nowMs(): number {
     return Math.floor(this.aheadMs + performance.now());
   }

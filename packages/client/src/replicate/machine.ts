@@ -1,6 +1,7 @@
 /**
- * An object, and the answers to the commands that made it what it is. Depends on the order of the commands alone, so it
- * is the same in every process. Pure, as far as the program's apply() is.
+ * The state machine of a replicated object: its state, and the results of the commands that produced it. It depends
+ * only on the order of the commands, so it is identical in every process. Pure, provided that the application's apply()
+ * is.
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
@@ -10,31 +11,31 @@ import { type Answer, Answers, type AnswersJson } from './answers.js';
 import { settle } from './settle.js';
 
 export interface ApplyContext {
-  /** The number of this command among all that came to apply(), from 1 on. */
+  /** The position of this command among all commands passed to apply(), starting at 1. */
   readonly index: number;
   /** When do() was called, in ms since 1970, by the clock of the cluster. */
   readonly wallMs: number;
-  /** The version that counts at this place in the order. */
+  /** The version in effect at this position in the log. */
   readonly version: number;
 }
 
 export type Apply<State, Command, Result> = (state: State, command: Command, context: ApplyContext) => Result;
 
-/** A command as it lies in the cluster. */
+/** A command as it is stored in the cluster. */
 export interface CommandJson {
-  /** Names the call of do(). */
+  /** Identifies the call of do(). */
   readonly call: string;
   readonly command?: unknown;
   readonly wallMs: number;
   readonly id?: string;
 }
 
-/** What all copies must agree on at one place in the order. The state is frozen, so keeping it costs nothing. */
+/** What all copies must agree on at one log position. The state is frozen, so retaining it costs nothing. */
 export interface Moment {
   readonly state: object;
   readonly version: number;
   readonly index: number;
-  /** Hash of all answers so far. */
+  /** A running hash of all results so far. */
   readonly trail: number;
 }
 
@@ -68,12 +69,12 @@ export class Machine {
     return this.now;
   }
 
-  /** The answer to a command; undefined if it was not done, or is no longer known. */
+  /** Returns the result of a command, or undefined if it was not applied or is no longer cached. */
   answerTo(call: string, id: string | undefined): Answer | undefined {
     return this.answers.of(call, id);
   }
 
-  /** Does the command, unless its id was there before. */
+  /** Applies the command, unless its id has been seen before. */
   do({ call, command, wallMs, id }: CommandJson): Answer {
     return this.answers.once(call, id, wallMs, () => this.run(command, wallMs));
   }
@@ -97,7 +98,7 @@ export class Machine {
         result.catch(() => undefined);
         throw new TypeError('apply() must not be asynchronous');
       }
-      // Before the draft ends, since the answer may be a part of it.
+      // Serialize before the draft is finished, because the result may be a part of it.
       const text = (JSON.stringify(result) as string | undefined) ?? null;
       const problem = problemOf(result);
       const next = immer.finishDraft(draft);
@@ -112,8 +113,8 @@ export class Machine {
 }
 
 /**
- * Why the answer is no JSON. The command is done nevertheless: copies of earlier releases, which do not look, must come
- * to the same state.
+ * Returns why the result is not JSON, if it is not. The command is applied regardless: copies running earlier releases,
+ * which do not check this, must reach the same state.
  */
 function problemOf(answer: unknown): string | undefined {
   try {

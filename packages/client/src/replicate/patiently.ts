@@ -1,12 +1,12 @@
-/** Waits for work that has no limit of its own. */
+/** Applies a timeout and an abort signal to work that has no limit of its own. */
 import type { KvdError } from '@kvd/protocol';
 import { onAbort } from '../dispatch/abort.js';
 import type { OperationOptions } from '../options.js';
 
 /**
- * Resolves and rejects as `work`, unless the time is over or the signal fires before. The time began at `sinceMs`, by
- * performance.now().
- * @throws KvdError What `late` makes of the reason
+ * Settles like `work`, unless the timeout elapses or the signal fires first. The timeout is measured from `sinceMs`, a
+ * performance.now() value.
+ * @throws KvdError The error that `late` builds from the reason
  */
 export async function patiently<T>(
   work: Promise<T>,
@@ -29,7 +29,7 @@ export async function patiently<T>(
     if (signal?.aborted) onAborted();
     else if (signal !== undefined) stayOn = onAbort(signal, onAborted);
   });
-  // Nobody waits for the work any more, so its error is ignored.
+  // If the work fails after the wait has ended, its error is ignored.
   work.catch(() => undefined);
   try {
     return await Promise.race([work, over]);

@@ -1,4 +1,4 @@
-/** Where the parts of a replicated object lie, and what its log says. Pure. */
+/** The key layout of a replicated object, and the format of its log entries. Pure. */
 import { randomBytes } from 'node:crypto';
 import { journalDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
 import type { CommandJson } from './machine.js';
@@ -6,15 +6,18 @@ import type { CommandJson } from './machine.js';
 /** An entry of the log. */
 export type LogEntry =
   | ({ readonly type: 'command' } & CommandJson)
-  /** From here on, this version counts. */
+  /** This version is in effect from here on. */
   | { readonly type: 'version'; readonly version: number }
-  /** Every copy remembers its state at this place, to compare it with the snapshot that the writer makes. */
+  /**
+   * A snapshot mark. Every copy remembers its state at this position, to compare it with the snapshot that the writer
+   * takes.
+   */
   | { readonly type: 'mark'; readonly writer: string };
 
-/** Says which snapshot counts. */
+/** Points to the current snapshot. */
 export interface Head {
   readonly id: string;
-  /** Number of the last entry of the log that is in it. */
+  /** The index of the last log entry that the snapshot includes. */
   readonly through: number;
   readonly parts: number;
   readonly bytes: number;
@@ -22,7 +25,7 @@ export interface Head {
   readonly hash: string;
 }
 
-/** @throws KvdError KVD_LEVEL_TOO_LOW: a newer client wrote the entry, or something else */
+/** @throws KvdError KVD_LEVEL_TOO_LOW: the entry was written by a newer client, or by something else */
 export function parseEntry(text: string): LogEntry {
   let entry: Partial<LogEntry> | null = null;
   try {
@@ -35,7 +38,7 @@ export function parseEntry(text: string): LogEntry {
   throw new KvdError('KVD_LEVEL_TOO_LOW', 'the log has an entry that this client does not know', 'not-done');
 }
 
-/** Returns null if the text is not a head, because somebody has written the key by hand. */
+/** Returns null if the text is not a valid head, which means that the key was written by hand. */
 export function parseHead(text: string): Head | null {
   try {
     const { id, through, parts, bytes, hash } = JSON.parse(text) as Head;
@@ -54,13 +57,13 @@ export class Places {
   /** The prefix of the log's entries, and of the head. */
   readonly log: string;
   readonly head: string;
-  /** The copies that run, each with the highest version that it knows. */
+  /** The prefix of the running copies, each with the highest version that it supports. */
   readonly copies: string;
-  /** Written whenever a copy enters. */
+  /** Written whenever a copy joins. */
   readonly entered: string;
   readonly snapshots: string;
 
-  /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no object can have the name */
+  /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid object name */
   constructor(name: string) {
     const prefix = `kvd/object/${name}/`;
     this.journal = `object/${name}`;
@@ -71,7 +74,10 @@ export class Places {
     this.snapshots = `${prefix}snapshot/`;
   }
 
-  /** The operation that adds an entry to the log. @throws KvdError KVD_BAD_REQUEST: the command is not JSON */
+  /**
+   * Returns the operation that appends an entry to the log.
+   * @throws KvdError KVD_BAD_REQUEST: the command is not JSON
+   */
   append(entry: LogEntry): TxnOperation {
     return op.append(this.journal, writeJson(entry, ''));
   }

@@ -1,14 +1,14 @@
 /**
- * An object that is the same in every process.
+ * A replicated object: an application-defined state machine that has the same state in every process.
  *
- * Rule: every copy applies the same commands in the same order, each once, or begins with the state that another copy had
- *   at one place in that order.
- * Why it holds: the log is a journal, so the cluster gives each command its number, once. A mirror of the log tells every
- *   new entry in that order. If it had to read the log anew, entries may be gone; all that are gone are in the snapshot
- *   that the head names, so the copy goes on from there. An id that was there before is answered from the state, and so
- *   is a caller that slept through its answer.
- * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused, and
- *   compares their states at equal places.
+ * Rule: every copy applies the same commands in the same order, each exactly once, or starts from the state that
+ *   another copy had at one position in that order.
+ * Why it holds: the log is a journal, so the cluster assigns each command its index exactly once. A mirror of the log
+ *   delivers every new entry in that order. If the mirror had to reload the log, entries may have been trimmed; all
+ *   trimmed entries are in the snapshot that the head points to, so the copy continues from there. A duplicate id gets
+ *   its result from the state, and so does a caller that missed its result while paused.
+ * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused,
+ * and compares their states at equal log positions.
  */
 import { closeTimeoutOf, journalIndex, KvdError } from '@kvd/protocol';
 import { bad, checkObject } from '../checks.js';
@@ -29,12 +29,12 @@ import { checkId, checkReplicateOptions, type DoOptions, type ReplicateOptions }
 import { type Head, type LogEntry, parseEntry, parseHead, Places } from './places.js';
 import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 
-/** A do() that waits for its answer. */
+/** A call of do() that is waiting for its result. */
 interface Caller {
   readonly id: string | undefined;
-  /** The number of the command in the log, once it is known. */
+  /** The command's index in the log, once it is known. */
   at: number | null;
-  /** Null: nobody knows the answer any more. */
+  /** Called with null if the result is no longer available. */
   readonly resolve: (answer: Answer | null) => void;
 }
 
@@ -43,8 +43,8 @@ const RETRY_MS = 100;
 
 export class Replicated<State extends object, Command, Result> {
   /**
-   * Fires when this copy cannot go on. Its reason is a KvdError: KVD_LEVEL_TOO_LOW when a version counts that this program
-   * does not know, KVD_STATE_DIVERGED when apply() made another state here than elsewhere.
+   * Fires when this copy cannot continue. Its reason is a KvdError: KVD_LEVEL_TOO_LOW if a version takes effect that
+   * this application does not support, KVD_STATE_DIVERGED if apply() produced a different state here than elsewhere.
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
@@ -57,14 +57,14 @@ export class Replicated<State extends object, Command, Result> {
   private head: Head | null = null;
   /** The head was not compared with this copy's state yet. */
   private isHeadNew = false;
-  /** Entries that were not applied yet, by their numbers. */
+  /** Entries that have not been applied yet, by index. */
   private waiting = new Map<number, Entry>();
-  /** The highest number that was deleted. */
+  /** The highest index that was deleted. */
   private deleted = 0;
-  /** Are entries missing before those that wait? */
+  /** Whether entries may be missing before the waiting ones. */
   private hasGap = true;
   private isLoading = false;
-  /** The calls of do() that wait, by their names. */
+  /** The pending calls of do(), by call id. */
   private readonly callers = new Map<string, Caller>();
   private me: Membership | null = null;
   private copies: Mirror | null = null;
@@ -83,7 +83,7 @@ export class Replicated<State extends object, Command, Result> {
     this.clock = new ClusterClock(parts, this.places.entered);
   }
 
-  /** @internal Resolves when this copy has everything that was done before. */
+  /** @internal Resolves when this copy has applied all earlier commands. */
   static async open<State extends object, Command, Result>(
     parts: Parts,
     name: string,
@@ -104,27 +104,28 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** The present state. It is frozen: later commands make another one. */
+  /** The current state. It is frozen: later commands produce a new state object. */
   get state(): Readonly<State> {
     return this.present().moment.state as State;
   }
 
-  /** How many commands came to apply(). Where it is equal, the states are. */
+  /** The number of commands passed to apply(). Copies with the same index have the same state. */
   get index(): number {
     return this.present().moment.index;
   }
 
-  /** The version that counts now. */
+  /** The version currently in effect. */
   get version(): number {
     return this.present().moment.version;
   }
 
   /**
-   * Does a command, once, and resolves with what apply() answered.
+   * Applies a command exactly once, and resolves with the result of apply().
    *
-   * @throws KvdError KVD_REJECTED: apply() threw, with its message. Nothing has changed. KVD_BAD_REQUEST: the command is
-   *   not JSON; or, with outcome 'unknown', the command was done, and its answer is not. KVD_OUTCOME_UNKNOWN: the answer
-   *   did not come in time, or this process slept for too long. With the same id, ask again.
+   * @throws KvdError KVD_REJECTED: apply() threw; the error has its message. Nothing has changed. KVD_BAD_REQUEST: the
+   *   command is not JSON; or, with outcome 'unknown', the command was applied but its result is not JSON.
+   *   KVD_OUTCOME_UNKNOWN: the result did not arrive in time, or this process was paused for too long. Retry with the
+   *   same id.
    */
   async do(command: Command, options: DoOptions = {}): Promise<Result> {
     const { id, ...how } = checkObject('options', options);
@@ -148,8 +149,8 @@ export class Replicated<State extends object, Command, Result> {
     });
     const untilAnswered = (): Promise<Answer | null> => patiently(answered, limits, unknown, sinceMs);
     try {
-      // A write that fails ends the wait, since it has the same limits and knows whether anything was sent.
-      // Only when its outcome is unknown may the answer still come.
+      // A failed write ends the wait, because it has the same limits and reports whether anything was sent. The result
+      // can still arrive only if the write's outcome is unknown.
       const written = this.write(said, how).then(untilAnswered, (error: KvdError) =>
         error.outcome === 'unknown' ? untilAnswered() : Promise.reject(error),
       );
@@ -164,10 +165,10 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** Resolves when this copy has everything that was done before this call. */
+  /** Resolves when this copy has applied every command that completed before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
     this.present();
-    // The log ends with this copy, but only the copy knows why.
+    // The log mirror closes when this copy ends, but only the copy has the real cause.
     await this.log?.sync(options).catch((error: unknown) => {
       throw this.refusal ?? error;
     });
@@ -177,8 +178,8 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /**
-   * Ends this copy. The object stays in the cluster. It waits for the cluster for `timeoutMs`, by default the client's.
-   * After that, others see the copy gone when its `ttlMs` is over.
+   * Closes this copy. The object remains in the cluster. Waits for the cluster for up to `timeoutMs`, by default the
+   * client's timeout. If that elapses, other copies see this one leave when its `ttlMs` expires.
    */
   async close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = closeTimeoutOf('close', options);
@@ -189,14 +190,14 @@ export class Replicated<State extends object, Command, Result> {
     return `object '${this.name}'`;
   }
 
-  /** @throws KvdError This copy cannot go on */
+  /** @throws KvdError This copy cannot continue */
   private present(): Machine {
     if (this.refusal !== null) throw this.refusal;
     if (this.machine === null) throw new KvdError('KVD_INTERNAL', `${this.what} has no state`, 'not-done');
     return this.machine;
   }
 
-  // The beginning
+  // Startup
 
   private async start(limits: OperationOptions): Promise<void> {
     try {
@@ -212,7 +213,7 @@ export class Replicated<State extends object, Command, Result> {
     const { version, ttlMs = TTL_MS } = this.options;
     const id = randomBytes(8).toString('hex');
     const beside = [op.put(places.entered, '')];
-    // A copy that was asleep enters again, and sets its clock then.
+    // A copy that was paused rejoins, and resets its clock when it does.
     const onEntered = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
     const place = { id, key: places.copies + id, value: String(version), ttlMs, beside, onEntered };
     this.me = await Membership.enter(parts, place, limits);
@@ -237,7 +238,7 @@ export class Replicated<State extends object, Command, Result> {
     this.present();
   }
 
-  /** Makes the object, unless somebody else does. */
+  /** Creates the object, unless another process does so first. */
   private async found(caretaker: Caretaker, limits: OperationOptions): Promise<void> {
     const { parts, places } = this;
     const state = checkObject('initial()', this.options.initial());
@@ -263,7 +264,7 @@ export class Replicated<State extends object, Command, Result> {
     return (state, command, context) => options.apply(state as State, command as Command, context);
   }
 
-  /** Resolves when nothing is loaded, also if this copy has ended. */
+  /** Resolves when no snapshot load is pending, or when this copy has ended. */
   private async whole(): Promise<void> {
     await this.begun;
     while (this.hasGap && this.refusal === null)
@@ -301,7 +302,7 @@ export class Replicated<State extends object, Command, Result> {
     this.waiting.clear();
     for (const [number, entry] of entries) if (number > this.through) this.take(number, entry);
     if (this.refusal !== null) return;
-    // Entries are trimmed only once a snapshot has them. So somebody else deleted these.
+    // Entries are trimmed only once a snapshot includes them, so something else deleted these.
     if (this.deleted > head.through)
       return this.fail(
         new KvdError('KVD_STATE_DIVERGED', `${this.what} was deleted or restored. Join it again`, 'not-done'),
@@ -340,18 +341,18 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** Goes on with a snapshot, since entries of the log are gone. */
+  /** Loads a snapshot, because log entries have been trimmed. */
   private async load(head: Head): Promise<void> {
     this.isLoading = true;
     try {
       const text = await readSnapshot(this.parts, this.places, head, {});
       if (text === null) {
-        // A snapshot is deleted only after the head names a newer one.
+        // A snapshot is deleted only after the head points to a newer one.
         await this.log?.sync();
         if (this.head?.id === head.id) this.failAsEdited('parts of its snapshot are missing');
       } else this.adopt(head, text);
     } catch {
-      // The cluster may be away. The mirror ends when it is gone for good.
+      // The cluster may be unavailable. If that is permanent, the mirror ends.
     }
     this.isLoading = false;
     if (this.through < head.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
@@ -383,7 +384,7 @@ export class Replicated<State extends object, Command, Result> {
     void caretaker?.raiseVersion(machine.moment.version);
   }
 
-  // Callers
+  // Pending calls
 
   private async write(said: LogEntry & { readonly call: string }, options: MutationOptions): Promise<void> {
     const parts = { compares: [], success: [this.places.append(said)], failure: [] };
@@ -394,7 +395,7 @@ export class Replicated<State extends object, Command, Result> {
     if (caller.at <= this.through) this.answerFromState(said.call);
   }
 
-  /** The command of this caller may be in the snapshot that this copy went on with. */
+  /** Resolves a call from the result cache: its command may be in the snapshot that this copy loaded. */
   private answerFromState(call: string): void {
     const caller = this.callers.get(call);
     const answer = this.machine?.answerTo(call, caller?.id);
@@ -402,7 +403,7 @@ export class Replicated<State extends object, Command, Result> {
     else if (caller?.at !== null && (caller?.at ?? 0) <= this.through) caller?.resolve(null);
   }
 
-  // The end
+  // Shutdown
 
   private failAsEdited(why: string): void {
     const message = `${this.what} cannot be read: ${why}. Were its keys edited by hand? Restore or delete them`;

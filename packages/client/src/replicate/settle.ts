@@ -1,19 +1,21 @@
-/** Makes sure that a state is JSON, and freezes it. */
+/** Validates that a state is JSON, and deep-freezes it. */
 import { KvdError } from '@kvd/protocol';
 
 /**
- * Freezes what is new in a state. What is frozen was settled before. Properties that are undefined are
- * removed, because they would be missing in copies that begin with a snapshot, and -0 becomes 0 for the same
- * reason. Parts that are unchanged since `before`, an earlier settled state, cost next to nothing.
+ * Freezes the new parts of a state; parts that are already frozen were validated earlier. Undefined properties are
+ * removed, because they would be missing in copies that start from a snapshot, and -0 becomes 0 for the same reason.
+ * Parts that are unchanged since `before`, an earlier frozen state, cost almost nothing.
  *
- * @throws KvdError KVD_REJECTED: something is not JSON
+ * @throws KvdError KVD_REJECTED: some part is not JSON
  */
 export function settle(state: object, before: object = {}): void {
   const fault = faultIn(state, before);
   if (fault !== null) throw new KvdError('KVD_REJECTED', `state${fault}`);
 }
 
-/** Settles a value. Returns where something is not JSON, and what it is; null: all is well. */
+/**
+ * Validates and freezes a value. Returns the path and type of a part that is not JSON, or null if the value is valid.
+ */
 function faultIn(value: unknown, before: unknown): string | null {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return null;
   if (typeof value !== 'object') return Number.isFinite(value) ? null : ` is not JSON: ${typeof value}`;

@@ -1,4 +1,4 @@
-/** Snapshots of any size, as values of at most PART_BYTES. */
+/** Stores snapshots of any size by splitting them into values of at most PART_BYTES. */
 import type { OperationOptions } from '../options.js';
 import type { Parts } from '../ownership/ownership.js';
 import type { Head, Places } from './places.js';
@@ -6,7 +6,7 @@ import type { Head, Places } from './places.js';
 const PART_BYTES = 512 * 1024;
 const PART_DIGITS = 6;
 
-/** Writes the parts of a snapshot. They count once the head names them. */
+/** Writes the parts of a snapshot. They take effect once the head points to them. */
 export async function writeSnapshot(
   { writes }: Parts,
   places: Places,
@@ -24,7 +24,7 @@ export async function writeSnapshot(
   return { parts, bytes: bytes.length };
 }
 
-/** Null: a newer snapshot has taken its place meanwhile. */
+/** Returns null if a newer snapshot has replaced this one in the meantime. */
 export async function readSnapshot(
   { reads }: Parts,
   places: Places,

@@ -1,4 +1,4 @@
-/** Events as programs see them, in watches and in the history. */
+/** The event type of the public API, used by watches and by the history. */
 import type { KvEvent } from '@kvd/protocol';
 import { copyBytes, utf8 } from '../bytes.js';
 import { Entry, parseValue } from '../entry.js';
@@ -14,11 +14,11 @@ export class WatchEvent {
   readonly modRevision: number;
   /** Revision that created the key; 0 for a deletion. */
   readonly createRevision: number;
-  /** 1 for a key just created, and one more with every put; 0 for a deletion. */
+  /** 1 for a newly created key; incremented by every put; 0 for a deletion. */
   readonly version: number;
-  /** Id of the lease that the key belongs to; 0: none. */
+  /** The id of the lease that the key is attached to, or 0 for none. */
   readonly lease: number;
-  /** What the key held before, if the watch asked for it. Undefined when the key was absent. */
+  /** The key's previous entry, if the watch requested it. Undefined if the key was absent. */
   readonly previous: Entry | undefined;
 
   constructor(event: KvEvent) {
@@ -44,7 +44,10 @@ export class WatchEvent {
     return this.value === undefined ? '' : utf8(this.value);
   }
 
-  /** The value as JSON.parse() reads it. Undefined for a deletion. @throws SyntaxError The value is no JSON */
+  /**
+   * The value parsed with JSON.parse(). Undefined for a deletion.
+   * @throws SyntaxError The value is not valid JSON
+   */
   json<T = unknown>(): T | undefined {
     return this.value && parseValue(this.value, `'${this.keyText()}'`);
   }

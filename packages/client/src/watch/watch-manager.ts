@@ -1,6 +1,5 @@
 /**
- * All watches of a client. Each is subscribed on the link in use, and moves when another link takes its
- * place.
+ * Manages all watches of a client. Each is subscribed on the active link, and moves when another link becomes active.
  */
 import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
 import { isTimeout, onAbort } from '../dispatch/abort.js';
@@ -10,7 +9,7 @@ import { Subscription } from './watch-subscription.js';
 
 export interface WatchManagerHost {
   currentLink(): Link | null;
-  /** Called when a watch waits. tick() has to be called until none does. */
+  /** Called when a watch is waiting to subscribe. tick() must then be called until none is waiting. */
   wake(): void;
   refused(link: Link, error: KvdError): void;
 }
@@ -22,7 +21,7 @@ export class WatchManager {
   private readonly subscriptions = new Set<Subscription>();
   private lastWatchId = 0;
   private life: NodeJS.Timeout | null = null;
-  /** Did a watch wait at the last tick? */
+  /** Whether any watch was waiting at the last tick. */
   private waiting = false;
   private closedBy: KvdError | null = null;
   private readonly subscriptionHost;
@@ -43,13 +42,14 @@ export class WatchManager {
     };
   }
 
-  /** Does a watch wait for a link, or for its next attempt? */
+  /** Whether any watch is waiting for a link or for its next retry. */
   get isWaiting(): boolean {
     return this.waiting;
   }
 
   /**
-   * @throws KvdError KVD_OVERLOADED: too many watches are open. KVD_CLOSED: the client or the signal is over.
+   * @throws KvdError KVD_OVERLOADED: too many watches are open. KVD_CLOSED: the client is closed or the signal has
+   *   fired.
    */
   open(request: WatchRequest, bounds: WatchBounds, signal: AbortSignal | undefined): Watch {
     if (this.closedBy !== null) throw this.closedBy;
@@ -82,14 +82,14 @@ export class WatchManager {
     link.takeWatchMessage(watchId, this.now())?.onMessage(message);
   }
 
-  /** Subscribes watches whose time has come. */
+  /** Subscribes the watches whose backoff has elapsed. */
   tick(): void {
     if (!this.waiting) return;
     this.waiting = false;
     for (const subscription of this.subscriptions) subscription.proceed();
   }
 
-  /** Ends all watches, without an error when the program closed the client. No more can be opened. */
+  /** Ends all watches, without an error if the application closed the client. No more can be opened. */
   close(error: KvdError): void {
     this.closedBy = error;
     for (const { watch } of this.subscriptions) {

@@ -1,17 +1,16 @@
 /**
- * The position of a watch, across all its subscriptions. Decides which events of a message are new. Passes on no
- * event twice, and none that follows a missing one. Pure.
+ * Tracks the resume position of a watch across its subscriptions, and decides which events of a message are new. It
+ * never delivers an event twice, or after a gap. Pure.
  *
- * Why nothing is lost or doubled: a subscription sends all events of its range from `next` on, in order
- * (WatchMessage). Each message names the revision of the last event before it. If that is not the last one
- * received, something is missing, and the watch subscribes anew from its position. A revision can come in
- * several parts. The events passed on of it are counted, because the next subscription begins with that
- * revision, and so many are skipped then.
+ * Why nothing is lost or duplicated: a subscription sends all events of its range from `next` on, in order
+ * (WatchMessage). Each message carries the revision of the last event before it. If that is not the last revision
+ * received, there is a gap, and the watch resubscribes from its position. A revision can arrive in several parts. Its
+ * delivered events are counted, because the next subscription starts at that revision and must skip that many events.
  */
 import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import { revisionOf } from './watch-event.js';
 
-/** The part of a message to pass on. */
+/** The part of a message to deliver. */
 export interface Portion {
   readonly previousRevision: Revision;
   readonly revision: Revision;
@@ -20,24 +19,24 @@ export interface Portion {
 }
 
 export class WatchPosition {
-  /** Revision of the last event passed on, or the one before the first revision asked for. */
+  /** The revision of the last event delivered, or the one before the first requested revision. */
   private last: Revision;
   /**
-   * First revision that was not passed on completely; 0 until the first subscription says where it begins.
+   * The first revision that has not been delivered completely; 0 until the first subscription reports where it starts.
    */
   private next: Revision;
-  /** How many events of revision `next` were passed on. */
+  /** How many events of revision `next` have been delivered. */
   private handedOn = 0;
   /**
-   * The revision that the next message of this subscription must name; null before the subscription has
-   * begun.
+   * The previous revision that the next message of this subscription must carry; null before the subscription has
+   * started.
    */
   private told: Revision | null = null;
   private toSkip = 0;
 
   /**
-   * `fromRevision` 0: begin after the current revision of the replica. `tellsProgress`: progress is passed on
-   * as a portion without events.
+   * `fromRevision` 0: start after the replica's current revision. If the second argument is true, progress
+   * notifications are delivered, without events.
    */
   constructor(
     fromRevision: Revision,
@@ -47,25 +46,28 @@ export class WatchPosition {
     this.last = Math.max(0, fromRevision - 1);
   }
 
-  /** Revision after which the watch begins. Undefined until a replica has said. */
+  /** The revision after which the watch starts. Undefined until a replica has reported it. */
   get startRevision(): Revision | undefined {
     return this.next === 0 ? undefined : this.last;
   }
 
-  /** Begins a new subscription. Returns the revision to ask for. */
+  /** Starts a new subscription. Returns the revision to request. */
   subscribe(): Revision {
     this.told = null;
     this.toSkip = this.handedOn;
     return this.next;
   }
 
-  /** The new part of a message. Null: nothing is new. 'broken': something is missing, so subscribe anew. */
+  /**
+   * Returns the new part of a message, null if nothing is new, or 'broken' if there is a gap and the watch must
+   * resubscribe.
+   */
   take(message: Exclude<WatchMessage, { type: 'ended' }>): Portion | null | 'broken' {
     if (message.type === 'created') return this.created(message.revision);
     if (this.told === null) return 'broken';
     if (message.type === 'events') return this.events(message);
-    // Everything up to this revision has arrived. The position moves even when nothing happens, or compaction
-    // would overtake it.
+    // Everything up to this revision has arrived. The position must advance even without events, or compaction would
+    // overtake it.
     if (message.revision < this.next || this.handedOn > 0) return null;
     this.next = message.revision + 1;
     if (!this.tellsProgress) return null;
@@ -121,7 +123,7 @@ function isOf(event: KvEvent | undefined, revision: Revision): boolean {
   return event !== undefined && revisionOf(event) === revision;
 }
 
-/** Are the revisions of the events ascending, from `first` to `last`? */
+/** Whether the revisions of the events are ascending and lie between `first` and `last`. */
 function isOrdered(events: readonly KvEvent[], first: Revision, last: Revision): boolean {
   let before = first;
   for (const event of events) {

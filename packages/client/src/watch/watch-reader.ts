@@ -1,6 +1,6 @@
 /**
- * Serves a `for await` over a watch. Not a generator, because return() of a generator waits until next() is
- * done, which may be never.
+ * The async iterator behind a `for await` over a watch. It is not a generator, because a generator's return() waits for
+ * a pending next(), which may never settle.
  */
 
 export interface WatchSource<T> {
@@ -20,7 +20,7 @@ interface Waiting<T> {
 const DONE = { done: true, value: undefined } as const;
 
 export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
-  /** Calls of next() that are unanswered, in their order. */
+  /** Pending calls of next(), in call order. */
   private waiting: Waiting<T>[] = [];
   private isDone = false;
 
@@ -37,13 +37,13 @@ export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
     });
   }
 
-  /** Ends the watch, and all calls that wait. */
+  /** Ends the watch and all pending calls. */
   async return(): Promise<IteratorResult<T, undefined>> {
     this.end();
     return DONE;
   }
 
-  /** To be called when an item may be there, or when no more will come. */
+  /** Must be called when an item may be available, or when no more will come. */
   serve(): void {
     while (this.waiting.length > 0) {
       if (this.isDone) return this.end();

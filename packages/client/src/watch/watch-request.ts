@@ -6,7 +6,7 @@ import { bad, checkRevision } from '../checks.js';
 import type { WatchBounds } from './watch.js';
 
 const BUFFER_EVENTS = 4096;
-/** Highest number of bytes that wait to be read, whatever the number of events. */
+/** The maximum number of buffered bytes, regardless of the number of events. */
 const BUFFER_BYTES = 8 * 1024 * 1024;
 
 /** @throws KvdError KVD_BAD_REQUEST: an option is not valid */

@@ -1,7 +1,6 @@
 /**
- * Keeps one watch going. Subscribes at a replica and passes on its messages. Leaves the subscription when the
- * reader falls behind, the link is lost or a message is missing, and then subscribes anew from the position
- * reached.
+ * Keeps one watch subscribed. Subscribes at a replica and forwards its messages. Unsubscribes when the reader falls
+ * behind (backpressure), the link is lost or a message is missing, and then resubscribes from the position reached.
  */
 import { KvdError, type WatchMessage, type WatchRequest } from '@kvd/protocol';
 import type { Link } from '../connection/link.js';
@@ -11,10 +10,10 @@ import { WatchPosition } from './watch-position.js';
 export interface SubscriptionHost {
   now(): number;
   random(): number;
-  /** The link to subscribe on; null: moveTo() will bring one. */
+  /** Returns the link to subscribe on, or null if there is none yet; moveTo() is called when there is one. */
   currentLink(): Link | null;
   nextWatchId(): number;
-  /** The subscription waits for a link, or for its next attempt. */
+  /** Called when the subscription is waiting for a link or for its next retry. */
   waits(): void;
   /** The replica at the end of `link` cannot serve the watch. */
   refused(link: Link, error: KvdError): void;
@@ -25,7 +24,7 @@ type State =
   /** Waits for a link, and at least until `untilMs`. */
   | { readonly phase: 'waiting'; readonly untilMs: number }
   | { readonly phase: 'subscribed'; readonly link: Link; readonly watchId: number }
-  /** The program has not read the events that wait. */
+  /** Paused by backpressure: the application has not read the buffered events. */
   | { readonly phase: 'paused' }
   | { readonly phase: 'closed' };
 
@@ -34,7 +33,7 @@ const BACK_OFF_MS_MAX = 5_000;
 
 export class Subscription {
   readonly watch: Watch;
-  /** Called once, when the watch is over. */
+  /** Called once, when the watch has ended. */
   onClosed: (() => void) | null = null;
   private state: State = { phase: 'waiting', untilMs: 0 };
   private readonly position: WatchPosition;
@@ -49,7 +48,7 @@ export class Subscription {
     this.watch = new Watch(bounds, { roomAgain: () => this.onRoomAgain(), closed: () => this.close() });
   }
 
-  /** Subscribes, if it is waiting and its time has come. */
+  /** Subscribes if it is waiting and its backoff has elapsed. */
   proceed(): void {
     if (this.state.phase !== 'waiting') return;
     const link = this.host.currentLink();
@@ -63,7 +62,7 @@ export class Subscription {
     link.watch(watchId, { ...this.request, fromRevision }, this);
   }
 
-  /** Goes on over this link, if it is not the one already in use. */
+  /** Moves the subscription to this link, unless it is already on it. */
   moveTo(link: Link): void {
     if (this.state.phase === 'subscribed' && this.state.link !== link) this.unsubscribe();
     this.proceed();
@@ -143,8 +142,8 @@ export class Subscription {
 }
 
 /**
- * Errors after which the watch goes on from its position: the replica cannot help at the moment, or the
- * program reads too slowly.
+ * Errors after which the watch resumes from its position: the replica is temporarily unable to serve it, or the
+ * application reads too slowly.
  */
 const MAY_RESUME: ReadonlySet<string> = new Set([
   'KVD_WATCH_TOO_SLOW',

@@ -1,6 +1,6 @@
 /**
- * A watch as programs see it: the events that wait to be read, and how the watch ended. watch-subscription.ts
- * puts events in, and is told when there is room again.
+ * The watch object of the public API: buffers unread events and records how the watch ended. watch-subscription.ts
+ * pushes events into it, and is notified when the buffer has drained.
  */
 import { checkNoOptions, Fifo, KvdError } from '@kvd/protocol';
 import type { Portion } from './watch-position.js';
@@ -25,18 +25,18 @@ export interface WatchBatch {
   readonly events: readonly WatchEvent[];
 }
 
-/** What a watch tells its subscription. */
+/** The callbacks by which a watch notifies its subscription. */
 export interface WatchFeed {
-  /** Half of the events that waited are read. */
+  /** Called when the buffer has drained to half of its limits. */
   roomAgain(): void;
   closed(): void;
 }
 
-/** What is passed on, and how much may wait to be read. The batch that exceeds a bound is still taken. */
+/** What is delivered, and how much may be buffered. The batch that exceeds a limit is still accepted. */
 export interface WatchBounds {
   readonly events: number;
   readonly bytes: number;
-  /** True if progress without events also comes as a batch. */
+  /** True if progress notifications are delivered as empty batches. */
   readonly progress: boolean;
 }
 
@@ -44,26 +44,25 @@ export interface WatchBounds {
 const EVENT_BYTES = 200;
 
 /**
- * The changes to a range of keys from a revision on. Events come in order and once each, also when replicas
- * fail and the client goes from one to another. Read a watch by a single `for await`, over events or over
+ * A stream of the changes to a key range, starting at a revision. Events are delivered in order and exactly once, even
+ * when replicas fail and the client fails over. Consume a watch with a single `for await`, over events or over
  * batches(). Leaving the loop closes the watch.
  *
- * Events that are not read yet wait in a bounded buffer. When it is full the client stops fetching, and goes
- * on when there is room. A slow reader costs nothing, but the events that it wants may be compacted
- * meanwhile.
+ * Unread events wait in a bounded buffer. When it is full the client stops fetching, and resumes when the buffer has
+ * drained. A slow reader costs nothing, but the events that it needs may be compacted in the meantime.
  *
- * When the program ends the watch, by closing it or the client or by its AbortSignal, the loop ends without
- * an error after the events that waited. Otherwise it ends with a KvdError:
- * - KVD_COMPACTED: events that were asked for are no longer kept. Read the current state (`kv.revision()`,
- *   then `kv.scan({ revision })`), and watch from the revision after it. `error.resumeRevision` is the first
- *   revision that can still be watched.
- * - KVD_CLOSED: the time of an AbortSignal.timeout() is over. Or the signal fired or the client was closed after
- *   the program had asked for `started`.
- * - KVD_BAD_REQUEST: the cluster refused the watch.
+ * When the application ends the watch, by closing it or the client or through its AbortSignal, the loop ends without an
+ * error after the buffered events. Otherwise it ends with a KvdError:
+ * - KVD_COMPACTED: requested events have been compacted. Read the current state (`kv.revision()`, then `kv.scan({
+ *   revision })`), and watch from the revision after it. `error.resumeRevision` is the first revision that can still be
+ *   watched.
+ * - KVD_CLOSED: an AbortSignal.timeout() has elapsed; or the signal fired or the client was closed after the
+ *   application had accessed `started`.
+ * - KVD_BAD_REQUEST: the cluster rejected the watch.
  */
 export class Watch implements AsyncIterable<WatchEvent> {
   private readonly beginning: Promise<number>;
-  /** Has the program asked for `started`? */
+  /** Whether the application has accessed `started`. */
   private isAsked = false;
   private readonly waiting = new Fifo<{ readonly batch: WatchBatch; readonly bytes: number }>();
   private events = 0;
@@ -81,14 +80,14 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.beginning = new Promise((resolve, reject) => {
       this.settleStarted = { resolve, reject };
     });
-    // A program that does not ask for `started` gets the error from the loop.
+    // An application that does not access `started` gets the error from the loop.
     this.beginning.catch(() => undefined);
   }
 
   /**
-   * Resolves with the revision after which the watch begins, as soon as a replica serves it. Rejects when the
-   * watch ends before that, with KVD_CLOSED if the program ended it. After `started` was read, the loop too
-   * ends with KVD_CLOSED in that case.
+   * Resolves with the revision after which the watch starts, as soon as a replica serves it. Rejects if the watch ends
+   * before that, with KVD_CLOSED if the application ended it. Once `started` has been accessed, the loop also ends with
+   * KVD_CLOSED in that case.
    */
   get started(): Promise<number> {
     this.isAsked = true;
@@ -116,7 +115,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return this.reader(() => this.takeBatch());
   }
 
-  /** Ends the watch. The loop ends after the events that wait. */
+  /** Ends the watch. The loop ends after the buffered events. */
   close(): void {
     checkNoOptions('close', arguments[0]);
     this.end(null);
@@ -144,7 +143,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.serve();
   }
 
-  /** @internal The program has ended the watch by its signal, or by closing the client. */
+  /** @internal Ends the watch at the application's request: through its signal, or by closing the client. */
   endByWish(error: KvdError): void {
     this.end(this.isAsked ? error : null);
   }

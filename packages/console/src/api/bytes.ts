@@ -1,6 +1,6 @@
 /**
- * Keys and values may have any bytes. Here they are text with one character for each byte: it sorts as the
- * replicas sort, can be a key of a Map, and loses nothing.
+ * Byte strings. Keys and values can contain arbitrary bytes, so the console represents them as strings with one
+ * character per byte. This is lossless, sorts in the same order as on the replicas, and can be used as a Map key.
  */
 export type Bytes = string;
 
@@ -13,7 +13,7 @@ export function bytesOf(text: string): Bytes {
 
 export function fromArray(array: Uint8Array): Bytes {
   let bytes = '';
-  // A call takes this many arguments at most.
+  // Convert in chunks, because the number of arguments of a call is limited.
   for (let i = 0; i < array.length; i += 8192) bytes += String.fromCharCode(...array.subarray(i, i + 8192));
   return bytes;
 }
@@ -22,7 +22,7 @@ export function toArray(bytes: Bytes): Uint8Array<ArrayBuffer> {
   return Uint8Array.from(bytes, (one) => one.charCodeAt(0));
 }
 
-/** Reads a field of an answer: text, or base64 under `nameBase64`. */
+/** Reads a field of a response: either text, or base64 under `nameBase64`. */
 export function bytesIn(fields: object, name: string): Bytes {
   const text: unknown = Reflect.get(fields, name);
   if (typeof text === 'string') return bytesOf(text);
@@ -30,13 +30,13 @@ export function bytesIn(fields: object, name: string): Bytes {
   return typeof base64 === 'string' ? atob(base64) : '';
 }
 
-/** A field of a request: text where it can be, otherwise base64. */
+/** Builds a request field: text if possible, otherwise base64. */
 export function bytesField(name: string, bytes: Bytes): object {
   const text = textOf(bytes);
   return text === null ? { [`${name}Base64`]: btoa(bytes) } : { [name]: text };
 }
 
-/** The text of UTF-8 bytes; null: they are not UTF-8. */
+/** Decodes UTF-8. Returns null if the bytes are not valid UTF-8. */
 export function textOf(bytes: Bytes): string | null {
   try {
     return strict.decode(toArray(bytes));
@@ -45,7 +45,7 @@ export function textOf(bytes: Bytes): string | null {
   }
 }
 
-/** Can a person read and edit it as text? */
+/** True if the bytes can be displayed and edited as text. */
 export function isText(bytes: Bytes): boolean {
   return !bytes.includes('\0') && textOf(bytes) !== null;
 }
@@ -54,14 +54,14 @@ export function hexOf(bytes: Bytes, between = ''): string {
   return Array.from(toArray(bytes), (one) => one.toString(16).padStart(2, '0')).join(between);
 }
 
-/** Writes the bytes as they stand in a URL. */
+/** Percent-encodes the bytes for a URL. */
 export function encoded(bytes: Bytes): string {
   return bytes.replace(/[^\w.~/-]/g, (one) => `%${hexOf(one).toUpperCase()}`);
 }
 
 /**
- * Shows bytes to people: what cannot be seen is written as `\x00`, since control and direction marks could make a
- * key look like another.
+ * Formats bytes for display. Invisible characters are escaped, as in `\x00`, because control characters and
+ * bidirectional marks could make one key look like another.
  */
 export function shown(bytes: Bytes): string {
   const text = textOf(bytes);

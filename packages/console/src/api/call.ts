@@ -1,28 +1,31 @@
-/** Sends requests to the replica that this page asks, with the token of this tab. */
+/** The console's HTTP client. It sends requests to the current endpoint (one replica), with this tab's token. */
 import { signal as state } from '@preact/signals';
 import { kept } from '../parts/kept.js';
 import { bytesOf } from './bytes.js';
 
 /** The token of this tab. It is gone when the tab is closed. */
 export const token = kept('kvd-token', true);
-/** The name that the history gives to whoever changes something here. With tokens, it has the name of the token. */
+/**
+ * The author name that the change history records for changes made in the console. If authentication is enabled, the
+ * history records the token's name instead.
+ */
 export const author = kept('kvd-author');
 
-/** The URL of the replica that this page asks. Empty: the one that served it. */
+/** The URL of the replica that receives this page's requests. Empty means the replica that served the page. */
 export const asked = state('');
-/** True while that replica knows of no majority. It can only say what it has itself. */
+/** True while that replica has no quorum. It can then only report its local state. */
 export const isCutOff = state(false);
 
 /**
- * `silent`: nobody answers, and what answers next may be another cluster. `foreign`: another cluster answers.
- * In both cases the page asks for the status only, without the token.
+ * `silent`: the endpoint does not respond, and whatever responds next may be a different cluster. `foreign`: a
+ * different cluster responds. In both cases the page requests only the status, without the token.
  */
 export const reach = state<'open' | 'silent' | 'foreign'>('open');
 
-/** Ends when the page asks another replica. Without that, views would wait for one that has been paused. */
+/** Aborted when the page switches to another replica. Otherwise views would keep waiting for a paused one. */
 let stay = new AbortController();
 
-/** @param url of the replica that the page asks from now on */
+/** @param url the URL of the replica that receives all further requests */
 export function askAt(url: string): void {
   const before = stay;
   stay = new AbortController();
@@ -34,13 +37,13 @@ export function askAt(url: string): void {
 export const STATUS = '/v1/status';
 const READS = /^\/v1\/(kv|folders|history|search|leases|journals|auth|queues|schedules)\b/;
 
-/** While there is no majority, reads are answered without one. */
+/** While there is no quorum, reads are sent as stale reads, which need none. */
 function pathOf(path: string, method: string): string {
   if (!isCutOff.peek() || method !== 'GET' || !READS.test(path)) return path;
   return `${path}${path.includes('?') ? '&' : '?'}consistency=stale`;
 }
 
-/** The error of a request that the replica refused. `KVD_UNREACHABLE`: the replica did not answer. */
+/** An error response from the replica. The code `KVD_UNREACHABLE` means that the replica did not respond. */
 export class ApiError extends Error {
   constructor(
     readonly code: string,
@@ -57,7 +60,7 @@ export interface CallOptions {
   readonly body?: object | Uint8Array<ArrayBuffer>;
   readonly headers?: Readonly<Record<string, string>>;
   readonly signal?: AbortSignal;
-  /** Shows no token. */
+  /** Sends the request without the token. */
   readonly asStranger?: boolean;
 }
 
@@ -67,14 +70,14 @@ const WHY = {
   foreign: 'another cluster has the address of this page now',
 } as const;
 
-/** @throws ApiError if the answer is an error, or if there is none */
+/** @throws ApiError if the response is an error, or if there is no response */
 export async function call(path: string, options: CallOptions = {}): Promise<Response> {
   const { method = 'GET', body, headers = {}, signal, asStranger = false } = options;
   if (reach.peek() !== 'open' && path !== STATUS) throw new ApiError('KVD_UNREACHABLE', WHY[reach.peek()], 0);
   const init: RequestInit = {
     method,
     headers: {
-      // Headers have a character for each byte.
+      // Header values are byte strings, with one character per byte.
       ...(method !== 'GET' && author.value !== '' && { 'Kvd-Principal': bytesOf(author.value) }),
       ...(token.value !== '' && !asStranger && { Authorization: `Bearer ${token.value}` }),
       ...headers,
@@ -108,12 +111,12 @@ async function errorOf(response: Response): Promise<ApiError> {
   }
 }
 
-/** The sentence to show for whatever was thrown. */
+/** Returns the message to display for any thrown value. */
 export function sentenceOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** True if the replica answered with this HTTP status (0: not at all), or with this code. */
+/** True if the replica responded with this HTTP status (0 for no response) or this error code. */
 export function isRefusal(error: unknown, what: number | string): boolean {
   return error instanceof ApiError && (error.status === what || error.code === what);
 }

@@ -1,8 +1,11 @@
-/** Reads answers that come piece by piece: lines of JSON, and server-sent events. */
+/** Reads streaming responses: JSON lines and server-sent events (SSE). */
 import { createParser } from 'eventsource-parser';
 import { type CallOptions, call } from './call.js';
 
-/** Yields each line of an answer as soon as it is there. @throws ApiError */
+/**
+ * Yields each line of a response as soon as it arrives.
+ * @throws ApiError
+ */
 export async function* jsonLines<T>(path: string, options: CallOptions = {}): AsyncGenerator<T> {
   const { body } = await call(path, options);
   let rest = '';
@@ -48,7 +51,7 @@ async function* textOf(body: ReadableStream<Uint8Array<ArrayBuffer>> | null): As
       yield value;
     }
   } finally {
-    // A caller that stops reading early ends the request.
+    // Cancel the request if the caller stops reading early.
     void reader.cancel().catch(() => {});
   }
 }

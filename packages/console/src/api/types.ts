@@ -1,4 +1,4 @@
-/** Answers of a replica, as docs/HTTP.md describes them. */
+/** The types of a replica's HTTP responses, as described in docs/HTTP.md. */
 
 export interface Member {
   readonly id: number;
@@ -7,7 +7,7 @@ export interface Member {
   readonly connected: boolean;
 }
 
-/** `GET /v1/status`. Without a token there are only the first four. */
+/** `GET /v1/status`. Without a token, only the first four fields are present. */
 export interface Status {
   readonly id: number;
   readonly role: string;
@@ -23,7 +23,7 @@ export interface Status {
   readonly down?: readonly string[];
   readonly members?: readonly Member[];
   readonly needsToken?: boolean;
-  /** True for a cluster that is there for trying, which the page may break. */
+  /** True for a local test cluster, into which the console may inject faults. */
   readonly local?: boolean;
   readonly version?: string;
   readonly uptimeMs?: number;
@@ -62,11 +62,11 @@ export interface Auth {
   readonly name?: string;
   readonly admin?: boolean;
   readonly grants?: readonly Grant[];
-  /** Rights that are no prefix. */
+  /** Permissions on key ranges that are not prefixes. */
   readonly ranges?: readonly RangeFields[];
 }
 
-/** `from` and `to` may be base64, as all keys. */
+/** Like all keys, `from` and `to` may be base64. */
 export interface RangeFields {
   readonly access: 'read' | 'write' | 'write-only';
 }

@@ -1,4 +1,4 @@
-/** Buttons that break a replica on purpose. Only clusters for trying on this machine have them. */
+/** Buttons that inject faults into a replica. They are available only on local test clusters. */
 import { signal, useSignal } from '@preact/signals';
 import { isRefusal, sentenceOf } from '../api/call.js';
 import { Button, Problem, Term } from '../parts/basics.js';
@@ -29,13 +29,13 @@ const ROLES: readonly (readonly [string, string])[] = [
   ['learner', 'The part that finds out what is chosen: without it, the replica shows old data.'],
 ];
 const SLOW_MS = 500;
-/** Disks that this page made slow. */
+/** The replicas whose disks this page has slowed down. */
 const slowed = signal<ReadonlySet<number>>(new Set());
 
 type Act = (request: object, onEnd?: () => void) => void;
 
 export function BreakButtons({ id }: { readonly id: number }) {
-  // If this page's own replica was killed, it gives no answer.
+  // If the page's own endpoint was killed, there is no response.
   const { isBusy, problem, run } = useAttempt((error) => (isRefusal(error, 0) ? '' : sentenceOf(error)));
   const isWiping = useSignal(false);
   const state = processOf(id);
@@ -79,7 +79,7 @@ export function BreakButtons({ id }: { readonly id: number }) {
   );
 }
 
-/** A value on the disks of a minority looks the same whether it was chosen or not. So it may be lost. */
+/** A value stored on only a minority of disks looks the same whether or not it was chosen, so it may be lost. */
 function wipeWarning(id: number): string {
   const whole = voters.value.filter((voter) => {
     const other = replicas.value.get(voter.id);
@@ -90,7 +90,7 @@ function wipeWarning(id: number): string {
     : 'Then too few have their data, and this cluster cannot go on, not even after a new start. Bring the others back first.';
 }
 
-/** Breaks a part of a replica, or its disk. */
+/** Injects faults into one Paxos role of a replica, or into its disk. */
 function Parts({ id, act }: { readonly id: number; readonly act: Act }) {
   const down = replicas.value.get(id)?.last.status?.down ?? [];
   const isSlow = slowed.value.has(id);

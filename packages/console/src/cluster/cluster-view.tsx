@@ -1,4 +1,4 @@
-/** The cluster: what is wrong, who leads and why, and how each replica does. */
+/** The Cluster view: current problems, which replica leads and why, and the health of each replica. */
 import { useSignal } from '@preact/signals';
 import { jsonLines } from '../api/streams.js';
 import type { Member } from '../api/types.js';
@@ -94,7 +94,10 @@ function Summary() {
   );
 }
 
-/** Leads to the other replicas: one that is cut off hears nobody, though the others may be well. */
+/**
+ * Offers a switch to the other replicas. A partitioned replica hears from none of its peers, even though they may be
+ * healthy.
+ */
 function Elsewhere() {
   const others = otherMembers.value;
   const areSilent = others.every(({ id }) => replicas.value.get(id)?.silent);
@@ -110,7 +113,7 @@ function Elsewhere() {
 function Leader() {
   const now = leadership.value;
   if (now === null) {
-    // Only a page with an admin's token learns since when.
+    // The time of the election is available only with an admin token.
     const leader = replicas.value.get(askedId.value)?.last.status?.leader ?? 0;
     return <>{leader === 0 ? 'No replica leads at the moment.' : `Replica ${leader} leads.`}</>;
   }
@@ -140,7 +143,7 @@ function Findings() {
   );
 }
 
-/** Lets the page ask another replica, which may know more. */
+/** Lets the user switch to another replica, which may have more information. */
 function OtherReplicas() {
   const { isBusy, problem, rerun } = useAttempt();
   const turn = async (member: Member): Promise<void> => {
@@ -171,10 +174,10 @@ const ROLES: Readonly<Record<string, string>> = {
   stopped: 'Takes no part.',
 };
 
-/** On a cluster for trying, the page knows why a replica is silent. */
+/** Labels for an unresponsive replica. On a local test cluster, the console knows the cause. */
 const SILENT = { running: 'silent', stopped: 'not running', paused: 'paused', 'cut-off': 'cut off' } as const;
 
-/** One replica: its role, how far behind it is, its disk, load and certificate. */
+/** One replica: its role, replication lag, disk, load and certificate. */
 function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
   const { status, load } = last;
   const role = silent ? 'silent' : (status?.role ?? 'silent');
@@ -266,7 +269,7 @@ const VERDICTS: Readonly<Record<string, string>> = {
 
 const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}.`;
 
-/** Runs a drill on a cluster of its own, and shows its verdict. */
+/** Runs a drill on a separate cluster and shows its verdict. */
 function Drills() {
   const lines = useSignal<readonly Line[]>([]);
   const { isBusy, problem, run, stop } = useAttempt();

@@ -1,4 +1,7 @@
-/** Locks, elections, leases, watchers, members and tokens, each with the command that changes it. */
+/**
+ * The Coordination view: locks, elections, leases, watchers, members and tokens, each with the kvctl command that
+ * changes it.
+ */
 import { bytesIn, shown } from '../api/bytes.js';
 import { Command, Problem } from '../parts/basics.js';
 import { bytes, count, duration, moment, plural } from '../parts/format.js';
@@ -214,7 +217,7 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
   );
 }
 
-/** What a token has stored, beside its limits. */
+/** A token's storage usage, next to its quotas and rate limits. */
 function Use({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
   if (used === undefined) return null;
   const fill = Math.max(maxKeys ? used.keys / maxKeys : 0, maxBytes ? used.bytes / maxBytes : 0);

@@ -1,4 +1,7 @@
-/** What programs use the cluster for to agree with each other: locks, elections, leases; and who may do what. */
+/**
+ * Fetches the data of the Coordination view: the coordination primitives that applications use (locks, elections,
+ * semaphores, leases), the members, and the tokens with their permissions.
+ */
 import { type Bytes, bytesIn } from '../api/bytes.js';
 import { callJson, isCutOff } from '../api/call.js';
 import { allLines } from '../api/streams.js';
@@ -6,7 +9,7 @@ import type { Auth, Grant, RangeFields } from '../api/types.js';
 import { type Inside, insideOf, roomOf } from './inside.js';
 import { readShared, type Shared } from './shared.js';
 
-/** A client that holds a lock or leads, or waits for that. */
+/** A client that holds a lock or leads an election, or is waiting to. */
 export interface Contender {
   readonly value: Bytes;
   readonly lease: string;
@@ -14,7 +17,7 @@ export interface Contender {
 
 export interface Contest extends Inside {
   readonly name: Bytes;
-  /** Those who hold it, then the waiting ones in their order. */
+  /** The holders, followed by the waiters in queue order. */
   readonly queue: readonly Contender[];
 }
 
@@ -72,7 +75,7 @@ export async function readCoordination(signal: AbortSignal): Promise<Coordinatio
   return { ...shared, locks, elections, semaphores, leases, members, waiting, auth };
 }
 
-/** Only a leader can say how the members are. Without one, the list is empty. */
+/** Only a leader can report the state of the members. Without one, the list is empty. */
 function readMembers(signal: AbortSignal): Promise<Pick<Coordination, 'members' | 'waiting'>> {
   if (!isCutOff.peek()) return callJson('/v1/members', { signal });
   return Promise.resolve({ members: [], waiting: [] });
@@ -83,10 +86,13 @@ interface Place extends Contender {
   readonly since: number;
 }
 
-/** Beside the key of a contender that shares a lock. (packages/client/src/ownership/queue.ts) */
+/**
+ * The suffix of the marker key stored next to the key of a contender that requests a lock in shared mode
+ * (packages/client/src/ownership/queue.ts).
+ */
 const SHARED = '-shared';
 
-/** Finds the contenders: each has a key `PREFIX NAME / LEASE`, and the oldest keys are those of the holders. */
+/** Reads the contenders. Each has a key `PREFIX NAME / LEASE`, and the oldest keys belong to the holders. */
 async function contests(prefix: Bytes, signal: AbortSignal): Promise<Contest[]> {
   const entries = await allLines<{ readonly createRevision: number; readonly lease?: string }>(
     `/v1/kv?prefix=${prefix}&limit=${SHOWN_MAX}`,

@@ -1,19 +1,25 @@
-/** Who of a queue holds a lock or a semaphore. The rule is that of packages/client/src/ownership/queue.ts. Pure. */
+/**
+ * Determines which contenders in a wait queue hold a lock or semaphore, by the same rule as
+ * packages/client/src/ownership/queue.ts. Pure functions.
+ */
 
 export interface Inside {
-  /** How many hold it. They are the first of the queue. */
+  /** The number of holders. They are at the front of the queue. */
   readonly inside: number;
-  /** How many may; infinite for a lock that is shared. */
+  /** The maximum number of holders. Infinite for a lock held in shared mode. */
   readonly room: number;
 }
 
-/** How many may hold the lock or semaphore at once, according to the key of one contender. */
+/** Returns the maximum number of concurrent holders of the lock or semaphore, according to the key of one contender. */
 export function roomOf(key: string, isShared: boolean): number {
   if (isShared) return Number.POSITIVE_INFINITY;
   return Number(/-(\d+)$/.exec(key.slice(key.lastIndexOf('/')))?.[1] ?? 1);
 }
 
-/** A contender holds it when fewer are before it than any of them, or itself, has room for. */
+/**
+ * A contender is a holder if the number of contenders ahead of it is less than its own capacity and the capacity of
+ * each of them.
+ */
 export function insideOf(rooms: readonly number[]): Inside {
   let room = Number.POSITIVE_INFINITY;
   const first = rooms.findIndex((own, i) => {

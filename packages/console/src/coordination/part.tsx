@@ -1,4 +1,7 @@
-/** One of the boxes of this view: what a thing is, which ones there are, and the command that makes one. And how they stay fresh. */
+/**
+ * A panel of the Coordination view, with a description, a list of instances and the command that creates one. Also the
+ * polling hook that keeps the panels current.
+ */
 import { useSignal } from '@preact/signals';
 import { type ComponentChildren, toChildArray } from 'preact';
 import { useEffect } from 'preact/hooks';
@@ -9,7 +12,10 @@ import { sleep } from '../state/cluster.js';
 
 const REFRESH_MS = 2_000;
 
-/** Reads again and again while the page is seen, and at once when one of `inputs` changes. Null: not read yet. */
+/**
+ * Polls while the page is visible, and immediately when one of `inputs` changes. The result is null until the first
+ * read completes.
+ */
 export function useFresh<T>(
   read: (signal: AbortSignal) => Promise<T>,
   inputs: readonly unknown[] = [],
@@ -38,7 +44,7 @@ interface PartProps {
   readonly title: string;
   readonly help: string;
   readonly command: string;
-  /** An item of a list for each. */
+  /** One list item for each instance. */
   readonly children: ComponentChildren;
 }
 

@@ -2,7 +2,7 @@
 import { type Bytes, encoded } from '../api/bytes.js';
 import { callJson } from '../api/call.js';
 
-/** The states of jobs, with the folder that has a key for each. */
+/** Maps each job state to the key prefix that holds one key for each job in that state. */
 const FOLDERS = {
   waiting: 'ready',
   delayed: 'later',

@@ -1,4 +1,7 @@
-/** Queues: a line for each, and the page of one with its jobs by state and its schedules. */
+/**
+ * Job queue views: a summary row for each queue, and the detail page of one queue with its jobs by state and its
+ * schedules.
+ */
 import { useSignal } from '@preact/signals';
 import { type Bytes, bytesOf, encoded, shown } from '../api/bytes.js';
 import { call, sentenceOf } from '../api/call.js';
@@ -10,7 +13,7 @@ import { Part, useFresh } from './part.js';
 import { type QueueNote, readQueue, type State, STATES } from './queue-counts.js';
 
 const JOBS_SHOWN = 50;
-/** Characters of data and errors that are shown before they are unfolded. */
+/** How many characters of job data and errors are shown while collapsed. */
 const FOLDED_LENGTH = 80;
 
 interface Job {
@@ -35,7 +38,7 @@ interface Schedule {
   readonly data: unknown;
 }
 
-/** Reads lines of JSON. Numbers that JavaScript would round stay as they are written, where the browser can do that. */
+/** Reads JSON lines. Numbers that JavaScript would round are preserved exactly, if the browser supports that. */
 async function exactLines<T>(path: string, signal: AbortSignal): Promise<T[]> {
   const { rawJSON } = JSON as { readonly rawJSON?: (text: string) => unknown };
   const keep = (_: string, value: unknown, { source = '' } = {}): unknown =>
@@ -92,7 +95,7 @@ export function QueueView({
     [most.value, changes.value],
   );
 
-  /** A button that sends a request. What is deleted cannot come back, so that is asked first. */
+  /** A button that sends a request. Deletions cannot be undone, so they ask for confirmation first. */
   const button = (text: string, label: string, method: 'POST' | 'DELETE', to: string) => {
     const send = async (): Promise<void> => {
       if (method === 'DELETE' && !confirm(`${label}?`)) return;
@@ -179,7 +182,7 @@ function courseOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: St
   return `${attempt} of ${attempts} attempts${told.join('')}`;
 }
 
-/** What is long is folded to its beginning. */
+/** Shows one field of a job. Long values are collapsed to their beginning. */
 function Field({ name, value }: { readonly name: string; readonly value: unknown }) {
   if (value === undefined) return null;
   const textOf = (indent: number): string =>

@@ -1,4 +1,4 @@
-/** Journals and groups. */
+/** The panels that list journals and membership groups. */
 import { shown } from '../api/bytes.js';
 import { count, plural } from '../parts/format.js';
 import { Part } from './part.js';

@@ -1,4 +1,4 @@
-/** What programs share that is made of keys under kvd/: journals, queues and groups. */
+/** Reads the data structures that are stored in the system keyspace (kvd/): journals, queues and groups. */
 import { type Bytes, bytesIn } from '../api/bytes.js';
 import { allLines } from '../api/streams.js';
 import { type QueueNote, readQueue } from './queue-counts.js';
@@ -32,7 +32,7 @@ export async function readShared(signal: AbortSignal): Promise<Shared> {
     allLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
     allLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
   ]);
-  // Keys that were put by hand make lines that are no folders, and folders that no queue can have as its name.
+  // Manually written keys can produce lines that are not folders, and folders that are not valid queue names.
   const names = queues
     .map((line) => bytesIn(line, 'folder').slice(QUEUES.length, -1))
     .filter((name) => name.length > 0 && name.length <= QUEUE_NAME_BYTES_MAX);
@@ -63,7 +63,10 @@ const MADE_OF_KEYS: readonly (readonly [Bytes, string])[] = [
   ['kvd/object/', 'an object that programs share'],
 ];
 
-/** Names what the key is a part of, if nobody should edit it by hand. Empty: it is an ordinary key. */
+/**
+ * Describes the structure that a system key belongs to; such keys should not be edited by hand. Returns an empty string
+ * for an ordinary key.
+ */
 export function ownerOf(key: Bytes): string {
   return MADE_OF_KEYS.find(([prefix]) => key.startsWith(prefix))?.[1] ?? '';
 }

@@ -1,4 +1,4 @@
-/** The data: folders on one side, the chosen key or the history of the folder on the other. */
+/** The Data view, a key browser: folders on one side, and the selected key or the folder's history on the other. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import { type Bytes, bytesOf, shown } from '../api/bytes.js';
@@ -73,7 +73,7 @@ interface DetailsProps extends Parent {
   readonly back: string;
 }
 
-/** The part beside the folder, which takes its place on a narrow screen. Escape closes it. */
+/** The side panel next to the folder. On a narrow screen it replaces the folder. Escape closes it. */
 function Details({ isOpen, back, children }: DetailsProps) {
   const place = useRef<HTMLElement>(null);
   useUntilAborted(
@@ -100,11 +100,14 @@ function Details({ isOpen, back, children }: DetailsProps) {
 
 interface StartsProps {
   readonly prefixes: readonly Bytes[];
-  /** A place that the token may not read; undefined: none was asked for. */
+  /** The requested key or prefix, which the token may not read. Undefined if none was requested. */
   readonly refused: Bytes | undefined;
 }
 
-/** A token may have rights to several prefixes, and to nothing above them. */
+/**
+ * Lists the prefixes and ranges that the token may read. It may have permission for several prefixes but for none of
+ * their parents.
+ */
 function Starts({ prefixes, refused }: StartsProps) {
   return (
     <section class="starts">
@@ -185,7 +188,7 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
   );
 }
 
-/** The folders above, back to where the reader's rights begin. */
+/** Links to the parent folders, back to the prefix where the user's read permission begins. */
 function Path({ at }: { readonly at: Bytes }) {
   const start = readable.value.find((prefix) => at.startsWith(prefix)) ?? '';
   const rest = at.slice(start.length);

@@ -1,4 +1,7 @@
-/** Changes a key: shows the difference before it saves, and saves only over what the reader saw. */
+/**
+ * The form for editing a key. It shows a diff before saving, and uses a conditional write so that it overwrites only
+ * the version that the user saw.
+ */
 import { type Signal, useSignal } from '@preact/signals';
 import { applyPatch, diffLines, structuredPatch } from 'diff';
 import { useEffect, useMemo } from 'preact/hooks';
@@ -17,13 +20,13 @@ interface EditFormProps {
   /** The key as it is now. */
   readonly entry: Entry | null;
   readonly onDone: () => void;
-  /** Called when the key has changed and the page does not say so yet. */
+  /** Called when the key has changed on the server and the page does not reflect that yet. */
   readonly onBehind: () => void;
 }
 
 export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   const draft = useMemo(() => draftOf(name), []);
-  /** The key as the reader saw it. Only that may be replaced. */
+  /** The version of the key that the user saw. Only this version may be overwritten. */
   const seen = useSignal(draft === undefined ? entry : draft.seen);
   const stored = seen.value === null ? '' : (textOf(seen.value.value) ?? '');
   const form = useMemo(() => editable(stored), [stored]);
@@ -35,12 +38,12 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
     return '';
   });
   const isReviewing = useSignal(false);
-  /** What is in the file that takes the place of bytes that are no text; null: none was chosen. */
+  /** The contents of the uploaded file that replaces a binary value, or null if none has been selected. */
   const file = useSignal<Bytes | null>(null);
   const isBinary = seen.value !== null && !isText(seen.value.value);
   const isOutdated = entry?.modRevision !== seen.value?.modRevision;
   const guard = seen.value === null ? 'if_absent' : `if_revision=${seen.value.modRevision}`;
-  // Both take long for a large value, so they wait until the typing is over.
+  // Both are slow for a large value, so they are computed only in the review step, not while the user types.
   const edited = isReviewing.value ? bytesOf(form.save(text.value)) : '';
   const value = isBinary ? (file.value ?? seen.value?.value ?? '') : edited;
   const broken = isReviewing.value ? whyNoJson(stored, text.value) : '';
@@ -141,7 +144,7 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
           class="main"
           disabled={isReviewing.value && (isOutdated || value === seen.value?.value)}
           onClick={(event) => {
-            // The second half of a double click would save what nobody has seen.
+            // The second click of a double click would save before the user has seen the diff.
             if (event.detail > 1) event.preventDefault();
           }}
         >
@@ -160,10 +163,10 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
   );
 }
 
-/** A browser takes seconds for each key in a longer field. */
+/** In a longer text field, the browser takes seconds per keystroke. */
 const PART_LENGTH = 40_000;
 
-/** A field for the text. A long one is edited part by part. */
+/** The text editor. A long text is edited one part at a time. */
 function Editor({ text }: { readonly text: Signal<string> }) {
   const parts = useMemo(
     () => text.peek().match(new RegExp(`[^]{1,${PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
@@ -214,12 +217,12 @@ function Editor({ text }: { readonly text: Signal<string> }) {
   );
 }
 
-// Texts that somebody has begun to edit and not saved. They are there when the reader comes back to their keys.
+// Drafts: edits that have not been saved. They are restored when the user returns to the key.
 
 export interface Draft {
   readonly text: string;
   readonly reason: string;
-  /** The key as it was when editing began. Only that may be replaced. */
+  /** The version of the key when editing began. Only this version may be overwritten. */
   readonly seen: Entry | null;
 }
 
@@ -231,7 +234,10 @@ export function draftOf(key: Bytes): Draft | undefined {
   return drafts.get(key);
 }
 
-/** Null: there is nothing to keep. While anything is kept, the browser asks before it leaves the page. */
+/**
+ * Stores a draft, or discards it if `draft` is null. While any draft exists, the browser asks for confirmation before
+ * leaving the page.
+ */
 function keepDraft(key: Bytes, draft: Draft | null): void {
   if (draft === null) drafts.delete(key);
   else drafts.set(key, draft);
@@ -239,7 +245,7 @@ function keepDraft(key: Bytes, draft: Draft | null): void {
   if (drafts.size > 0) addEventListener('beforeunload', ask);
 }
 
-/** Asks who makes a change, and why, for the history. */
+/** Input fields for the author of a change and its reason, which the history records. */
 export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
   return (
     <>
@@ -257,14 +263,14 @@ export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
   );
 }
 
-/** How long the search for a difference may take. */
+/** The time limit for computing a diff. */
 const COMPARE_MS = 1_000;
-/** Unchanged lines that stay around a change. */
+/** The number of unchanged context lines shown around a change. */
 const AROUND = 3;
-/** Of a longer change only both ends are shown. */
+/** For a change with more lines than this, only the beginning and the end are shown. */
 const CHANGED_MAX = 2_000;
 
-/** What changes from one value to another, line by line. */
+/** A line diff of two values. */
 export function Difference({
   before,
   after,
@@ -302,7 +308,7 @@ export function Difference({
   );
 }
 
-/** The lines of a value. JSON is laid out first. Null: the value is no text. */
+/** Returns the text to diff, with JSON pretty-printed. Returns null if the value is not text. */
 function linesOf(value: Bytes | null): string | null {
   if (value === null || value === '') return '';
   const text = textOf(value);

@@ -1,4 +1,4 @@
-/** Reads one key (`GET /v1/kv`), and follows changes of keys (`GET /v1/watch`). */
+/** Reads one key (`GET /v1/kv`) and watches keys for changes (`GET /v1/watch`). */
 import type { Signal } from '@preact/signals';
 import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { isAborted } from '../api/call.js';
@@ -11,11 +11,14 @@ export interface Entry {
   readonly value: Bytes;
   readonly modRevision: number;
   readonly version: number;
-  /** Absent: the key stays. */
+  /** Absent if the key is not attached to a lease. */
   readonly lease?: string;
 }
 
-/** Null: there is no such key. This is a scan of one key, for which it is no error that there is none. @throws ApiError */
+/**
+ * Returns null if the key does not exist. It uses a single-key scan, for which a missing key is not an error.
+ * @throws ApiError
+ */
 export async function readEntry(name: Bytes, then: number, signal: AbortSignal): Promise<Entry | null> {
   const [line] = await allLines<Entry>(
     `/v1/kv?from=${encoded(name)}&to=${encoded(`${name}\0`)}${atRevision(then)}`,
@@ -24,12 +27,12 @@ export async function readEntry(name: Bytes, then: number, signal: AbortSignal):
   return line === undefined ? null : { ...line, value: bytesIn(line, 'value') };
 }
 
-/** The part of a query that asks how it was at a revision. 0: as it is. */
+/** The query parameter for reading at a past revision. 0 means the current state. */
 export function atRevision(revision: number): string {
   return revision === 0 ? '' : `&revision=${revision}`;
 }
 
-// Follows the changes below a prefix while somebody looks at it (`GET /v1/watch`).
+// Watches a prefix for changes while it is displayed (`GET /v1/watch`).
 
 export interface Change {
   readonly key: Bytes;
@@ -37,17 +40,17 @@ export interface Change {
   readonly revision: number;
 }
 
-/** Nobody can read faster, and showing more would keep the replica busy. */
+/** Users cannot read changes any faster, and showing more would put needless load on the replica. */
 const PER_SECOND_MAX = 300;
 const REST_MS = 10_000;
 const RETRY_MS = 1_000;
 
-/** Gets a change; null: some were left out, so the folder must be read again. */
+/** Receives a change, or null if changes were missed and the folder must be reloaded. */
 type Listener = (change: Change | null) => void;
 
 const listeners = new Set<Listener>();
 
-/** Tells the listener of changes in the open folder. Returns a function that ends this. */
+/** Subscribes the listener to changes in the open folder. Returns a function that unsubscribes it. */
 export function onChanges(listener: Listener): () => void {
   listeners.add(listener);
   return () => listeners.delete(listener);
@@ -56,7 +59,7 @@ export function onChanges(listener: Listener): () => void {
 /** A browser opens only six connections to a replica. */
 export const FOLLOWED_MAX = 3;
 
-/** @param isFlood set while there are too many changes to show each. After a pause they are shown again */
+/** @param isFlood set while there are too many changes to show individually. The watch resumes after a pause */
 export function followChanges(span: Span, stop: AbortSignal, isFlood: Signal<boolean>): Promise<void> {
   let isFirst = true;
   const onOpen = (): void => {
@@ -107,7 +110,7 @@ async function watch(
   }
 }
 
-/** The props of what is open beside the folder `at`. `back` closes it. */
+/** The props of a side panel next to the folder `at`. `back` is the link that closes it. */
 export interface FolderSide {
   readonly at: Bytes;
   readonly back: string;

@@ -1,4 +1,7 @@
-/** The rows of a folder. Only those on the screen are in the page, so a million of them scroll like ten. */
+/**
+ * The rows of a folder, as a virtualized list. Only the visible rows are in the DOM, so a million rows scroll as fast
+ * as ten.
+ */
 import { type Signal, signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { type Bytes, bytesIn, bytesOf, encoded, shown } from '../api/bytes.js';
@@ -14,14 +17,14 @@ import { atRevision, readEntry } from './entry.js';
 
 const ROW = 32;
 const AROUND = 12;
-/** The next page is asked for when this many rows are left. */
+/** The next page is requested when this many rows are left. */
 const AHEAD = 400;
 const FRESH_MS = 3_000;
 const REST_MS = 300;
 
 export interface FolderRowsProps {
   readonly list: FolderList;
-  /** What the names begin with, as far as it is typed. */
+  /** The name prefix that the user has typed so far. */
   readonly filter: Signal<string>;
   readonly at: Bytes;
   readonly chosen: Bytes;
@@ -42,13 +45,13 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
     observer.observe(box);
     return () => observer.disconnect();
   }, []);
-  // Opening a folder takes the focus away with the old rows.
+  // Opening a folder removes the old rows, and the focus is lost with them.
   const isRead = list.version.value > 0;
   useEffect(() => {
     const isLost = document.activeElement === document.body && hasMoved.value;
     if (isRead && isLost) (place.current?.querySelector('a') ?? place.current)?.focus();
   }, [isRead]);
-  // Reading `version` makes this draw again when the rows change.
+  // Reading `version` subscribes this component, so it renders again when the rows change.
   const isEmpty = isRead && list.isComplete.value && list.rows.length === 0;
   const first = Math.max(0, Math.floor(top.value / ROW) - AROUND);
   const last = Math.ceil((top.value + height.value) / ROW) + AROUND;
@@ -118,7 +121,10 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
   );
 }
 
-/** The kind and size of the values in view, by key. They cost the replica a read each, so scrolling has to rest first. */
+/**
+ * Fetches the kind and size of the visible values, by key. Each costs the replica a read, so the request is debounced
+ * until scrolling stops.
+ */
 function useDetails(
   { prefix, revision, version }: FolderList,
   rows: readonly Row[],
@@ -131,7 +137,8 @@ function useDetails(
       await sleep(REST_MS);
       if (from === undefined || signal.aborted) return;
       const path = `/v1/folders?details&prefix=${encoded(prefix)}&from=${encoded(from)}&to=${encoded(`${last}\0`)}`;
-      // Without them the list is still right: a replica of an older release has none, and a token may not read all.
+      // The list is still correct without the details: a replica of an older release does not provide them, and a token
+      // may lack permission for some keys.
       const lines = await allLines<{ kind?: string; valueBytes: number }>(path + atRevision(revision), {
         signal,
       }).catch(() => []);
@@ -145,7 +152,10 @@ function useDetails(
   return details.value;
 }
 
-/** The list follows what is typed. Enter goes there, also when the whole name of a key was typed. */
+/**
+ * The filter field. The list narrows as the user types. Enter navigates to the typed prefix, or to the key if its full
+ * name was typed.
+ */
 function JumpTo({ at, then, filter }: Omit<FolderRowsProps, 'list' | 'chosen'>) {
   const jump = async (): Promise<void> => {
     const typed = bytesOf(filter.value);
@@ -168,14 +178,14 @@ function JumpTo({ at, then, filter }: Omit<FolderRowsProps, 'list' | 'chosen'>) 
   );
 }
 
-// The keys and folders in a folder: loaded page by page, and kept as changes happen.
+// The keys and subfolders of a folder, loaded page by page and updated as changes arrive.
 
 export interface Row {
   /** A whole key, or the prefix of a folder. */
   readonly name: Bytes;
   readonly isFolder: boolean;
   readonly revision: number;
-  /** The revision of a change that came while the folder was open; 0: there was none. */
+  /** The time, in ms, of the last change that arrived while the folder was open, or 0 if there was none. */
   readonly changedAt: number;
 }
 
@@ -184,22 +194,22 @@ const PAGE = 1_000;
 const RELOADED_MAX = 5_000;
 
 export class FolderList {
-  /** The rows are changed in place, since there may be many. `version` grows with each change. */
+  /** The rows are mutated in place, since there may be many. `version` is incremented on each change. */
   readonly rows: Row[] = [];
   readonly version = signal(0);
   readonly problem = signal('');
   readonly isComplete = signal(false);
-  /** The first key of the next page. Empty: nothing was read yet. Null: all is there. */
+  /** The first key of the next page. Empty if nothing has been read yet, null if everything has been loaded. */
   #next: Bytes | null = '';
-  /** Which of the spans is read. */
+  /** The index of the span being read. */
   #place = 0;
   #loading: Promise<void> | null = null;
   readonly #stop = new AbortController();
   #round = new AbortController();
 
   /**
-   * @param spans what the reader may see of the folder
-   * @param revision look at the folder as it was then; 0: as it is
+   * @param spans the key ranges of the folder that the user may read
+   * @param revision the revision at which to list the folder, or 0 for the current state
    */
   constructor(
     readonly prefix: Bytes,
@@ -212,18 +222,18 @@ export class FolderList {
     this.#round.abort();
   }
 
-  /** Loads the next page, unless all is there or one is under way. */
+  /** Loads the next page, unless everything is loaded or a request is already in flight. */
   more(): Promise<void> {
     if (this.#next === null) return Promise.resolve();
     this.#loading ??= this.#load(this.#next).then((isRead) => {
       this.#loading = null;
-      // Whoever draws the rows then may ask for the next page.
+      // The render that this triggers may request the next page.
       if (isRead) this.version.value += 1;
     });
     return this.#loading;
   }
 
-  /** Reads the folder again, as far as it was read. The old rows stay until then. */
+  /** Reloads as much of the folder as had been loaded. The old rows remain until the new ones arrive. */
   async reload(): Promise<void> {
     this.#round.abort();
     await this.#loading;
@@ -233,7 +243,7 @@ export class FolderList {
     await this.more();
   }
 
-  /** False: there is nothing new. */
+  /** Returns false if nothing was loaded. */
   async #load(from: Bytes): Promise<boolean> {
     try {
       const first = Math.min(Math.max(FIRST_PAGE, this.rows.length), RELOADED_MAX);
@@ -259,7 +269,7 @@ export class FolderList {
 
   #ask(from: Bytes, limit: number): Promise<object[]> {
     const { from: start = '', to = '' } = this.spans[this.#place] ?? {};
-    // A replica of an older release takes no end.
+    // A replica of an older release does not accept the `to` parameter.
     const end = to === spanOf(this.prefix).to ? '' : `&to=${encoded(to)}`;
     const at = `&from=${encoded(from === '' ? start : from)}${end}`;
 
@@ -282,7 +292,7 @@ export class FolderList {
     this.version.value += 1;
   }
 
-  /** Where the name is, or belongs. */
+  /** Returns the index of the name, or its insertion point. */
   #placeOf(name: Bytes): number {
     let low = 0;
     let high = this.rows.length;
@@ -295,7 +305,7 @@ export class FolderList {
   }
 }
 
-/** Is there a key with this beginning? If nobody can say, there may be one. */
+/** Checks whether any key has this prefix. Returns true if the request fails, since there may be one. */
 async function hasKeys(prefix: Bytes, revision = 0): Promise<boolean> {
   try {
     const lines = await allLines<object>(

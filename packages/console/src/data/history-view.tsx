@@ -1,4 +1,6 @@
-/** The history of a key or a folder: who did what, when and why, and the ways back. */
+/**
+ * The change history of a key or folder: who changed what, when and why, with controls to restore an earlier revision.
+ */
 import { historySentence } from '@kvd/health';
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
@@ -26,12 +28,12 @@ import {
 } from './history.js';
 
 const PAGE = 50;
-/** How many revisions are searched before the reader has to ask for more. */
+/** How many revisions are scanned before the user has to request more. */
 const LOOKED_MAX = 2_000;
 /** Events of one revision that the list shows. */
 const EVENTS_SHOWN = 5;
 
-/** `isOfDeleted`: it begins with the deletions alone. */
+/** With `isOfDeleted`, the list initially shows only deletions. */
 export function HistoryView({ at, back, isOfDeleted }: FolderSide & { readonly isOfDeleted: boolean }) {
   return (
     <article class="history">
@@ -48,15 +50,15 @@ export function HistoryView({ at, back, isOfDeleted }: FolderSide & { readonly i
 
 interface HistoryListProps {
   readonly range: Range;
-  /** Changes when there may be news. */
+  /** Changes whenever there may be new revisions. */
   readonly version?: number;
-  /** What is shown until the reader wants something else. */
+  /** The initial filter. */
   readonly first?: Wanted;
 }
 
 export function HistoryList({ range, version = 0, first = ANYTHING }: HistoryListProps) {
   const found = useSignal<readonly Done[] | null>(null);
-  /** The revision to go on with; 0: nothing is older. */
+  /** The revision at which to continue reading, or 0 if there is nothing older. */
   const next = useSignal(0);
   const wanted = useSignal(first);
   const restores = useSignal(0);
@@ -176,14 +178,14 @@ function OtherKeys({ count }: { readonly count: number }) {
 
 const ACTIONS: readonly Action[] = ['created', 'changed', 'deleted'];
 
-/** Asks which changes to show: by whom, when, and what was done. */
+/** The filter form: by author, time range and kind of change. */
 function HistoryFilter({ wanted }: { readonly wanted: Signal<Wanted> }) {
   const want = (part: Partial<Wanted>): void => {
     const next = { ...wanted.peek(), ...part };
     const isAny = Object.entries(ANYTHING).every(([name, value]) => Reflect.get(next, name) === value);
     wanted.value = isAny ? ANYTHING : next;
   };
-  /** Asks for a local time. Without one, there is no bound. */
+  /** An input for a local time. If it is empty, there is no bound. */
   const time = (title: string, name: 'fromMs' | 'untilMs') => (
     <label>
       <span>{title}</span>
@@ -228,17 +230,19 @@ interface Totals {
 }
 
 const LISTED = 20;
-/** The most keys that fit into a transaction. Large values make it fewer. */
+/** The maximum number of keys in one transaction. Fewer fit if the values are large. */
 const TOGETHER_MAX = 1_024;
 
 interface RestoreFormProps {
-  /** What may be put back. The first is proposed. */
+  /** The ranges that can be restored. The first is the default. */
   readonly ranges: readonly Range[];
   readonly revision: number;
   readonly onDone: () => void;
 }
 
-/** Puts a key or a folder back as it was: shows first what that changes, then does it as one transaction. */
+/**
+ * Restores a key or folder to an earlier revision. It previews the changes first, then applies them in one transaction.
+ */
 function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const chosen = useSignal(0);
   const { by, name } = ranges[chosen.value] as Range;
@@ -247,7 +251,7 @@ function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const done = useSignal('');
   const reason = useSignal('');
 
-  /** True if the change is too much for one transaction. */
+  /** True if the change is too large for one transaction. */
   const isLarge = useSignal(false);
   const body = {
     ...bytesField(by, name),

@@ -1,4 +1,4 @@
-/** What was done to a key or a folder, the newest first (`GET /v1/history`). */
+/** Reads the change history of a key or folder, newest first (`GET /v1/history`). */
 import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
 import { isRefusal } from '../api/call.js';
 import { allLines } from '../api/streams.js';
@@ -29,7 +29,7 @@ export type Action = 'created' | 'changed' | 'deleted';
 
 /** Which revisions to show. */
 export interface Wanted {
-  /** A part of the name. Empty: anybody. */
+  /** A substring of the author's name. Empty matches any author. */
   readonly author: string;
   /** Null: any. */
   readonly action: Action | null;
@@ -56,8 +56,8 @@ export function isWanted(
 }
 
 /**
- * The ranges that can be restored to undo a revision, the smallest first: the keys that it changed, then each
- * folder around them up to the open one. Other keys of a folder may have been changed since.
+ * Returns the ranges that can be restored to undo a revision, smallest first: the keys that it changed, then each
+ * enclosing folder up to the open one. Other keys in a folder may have been changed since.
  */
 export function rangesAround(keys: readonly Bytes[], prefix: Bytes): Range[] {
   const [first = prefix, ...others] = keys;
@@ -93,7 +93,7 @@ export async function readHistory(
       value: event.type === 'put' ? bytesIn(event, 'value') : null,
       before: event.previous === undefined ? null : bytesIn(event.previous, 'value'),
     }));
-    // A revision with many keys is told in parts, the last one first.
+    // A revision with many keys is returned in several lines, last part first.
     const later = done.at(-1)?.revision === revision ? (done.pop()?.events ?? []) : [];
     done.push({ revision, atMs: Date.parse(time), principal, reason, events: [...own, ...later] });
   }
@@ -104,7 +104,7 @@ async function ask(where: string, limit: number, signal: AbortSignal): Promise<L
   try {
     return await allLines<Line>(`/v1/history?${where}&reverse&limit=${limit}`, { signal });
   } catch (error) {
-    // A replica of an older release tells the oldest first.
+    // A replica of an older release can only return the oldest first.
     if (!isRefusal(error, 400)) throw error;
     const all = await allLines<Line>(`/v1/history?${where}`, { signal });
     return all.slice(-limit).reverse();

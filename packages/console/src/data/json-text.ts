@@ -1,6 +1,6 @@
 /**
- * Lays JSON out for reading and editing, without changing a digit of it: a value goes through no parser that would
- * round large numbers or drop repeated names.
+ * Pretty-prints JSON losslessly for display and editing. It works on tokens, because a round trip through a parser
+ * would round large numbers and drop duplicate property names.
  */
 
 export interface Token {
@@ -12,7 +12,7 @@ export interface Token {
 const DEPTH_MAX = 64;
 const PARTS = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:]/g;
 
-/** Null: it is no JSON object or list. */
+/** Pretty-prints JSON. Returns null if the text is not a JSON object or array. */
 export function laidOut(text: string): string | null {
   return (
     readJson(text)
@@ -21,7 +21,7 @@ export function laidOut(text: string): string | null {
   );
 }
 
-/** The JSON text without spaces between its parts. Null: it is no JSON object or list. */
+/** Removes the whitespace between tokens. Returns null if the text is not a JSON object or array. */
 function oneLine(text: string): string | null {
   return readJson(text) === null ? null : (text.match(PARTS) ?? []).join('');
 }
@@ -35,7 +35,7 @@ function isTooDeep(parts: readonly string[]): boolean {
   });
 }
 
-/** Null: it is no JSON object or list, or nested too deeply to be laid out. */
+/** Tokenizes and indents JSON. Returns null if the text is not a JSON object or array, or is nested too deeply. */
 export function readJson(text: string): readonly Token[] | null {
   if (!/^\s*[[{]/.test(text)) return null;
   try {
@@ -61,10 +61,10 @@ export function readJson(text: string): readonly Token[] | null {
   });
 }
 
-// JSON is edited as it is shown, laid out, and saved in one line if it was stored in one line. Browsers edit lines that
-// end with LF only, so those that ended with CR LF get that back.
+// JSON is edited in its pretty-printed form, and saved on one line if it was stored on one line. Browsers normalize
+// line endings to LF while editing, so CR LF endings are restored on save.
 
-/** An end of a line that is not CR LF. */
+/** A line ending other than CR LF. */
 const OTHER_END = /(?<!\r)\n|\r(?!\n)/;
 
 export interface Editable {
@@ -89,7 +89,7 @@ export function editable(stored: string): Editable {
   };
 }
 
-/** Says what is wrong when a text that is no JSON would replace JSON. Empty: nothing is. */
+/** Returns the syntax error if the stored value is JSON and the new text is not. Otherwise returns an empty string. */
 export function whyNoJson(stored: string, text: string): string {
   if (laidOut(stored) === null) return '';
   try {

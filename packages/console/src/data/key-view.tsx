@@ -1,4 +1,4 @@
-/** One key: its value, the way to change it, and its history. */
+/** The detail view of one key: its value, the edit form, and its history. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo } from 'preact/hooks';
 import { type Bytes, hexOf, isText, shown, textOf, toArray } from '../api/bytes.js';
@@ -95,7 +95,7 @@ function quoted(name: Bytes): string {
 
 const NAME_SHOWN_MAX = 240;
 
-/** The name of a key as a title. A long one is shown in part until somebody wants all of it. */
+/** The name of a key as a title. A long name is truncated until the user expands it. */
 function LongName({ name }: { readonly name: Bytes }) {
   const isWhole = useSignal(false);
   const text = shown(name);
@@ -115,7 +115,7 @@ const SHOWN_MAX = 100_000;
 const HEX_SHOWN_MAX = 4_096;
 const HEX_LINE = 16;
 
-/** Shows a value: JSON laid out, other text as it is, and bytes as hex. */
+/** Shows a value: JSON pretty-printed, other text verbatim, and binary data as hex. */
 function ValueView({ value }: { readonly value: Bytes }) {
   const isWhole = useSignal(false);
   const text = textOf(value);

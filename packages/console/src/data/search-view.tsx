@@ -15,13 +15,13 @@ interface Hit {
   readonly excerpt: Bytes;
 }
 
-/** After this many hits the reader is asked whether to go on. */
+/** After this many hits, the search pauses until the user continues it. */
 const HITS = 100;
 
 export function SearchView({ at, text, back }: FolderSide & { readonly text: Bytes }) {
   const typed = useSignal(textOf(text) ?? '');
   const hits = useSignal<readonly Hit[]>([]);
-  /** The key where the next request goes on; null: everything was looked at. */
+  /** The key at which the next request continues, or null if the whole range has been scanned. */
   const next = useSignal<Bytes | null>('');
 
   const looked = useSignal(0);
@@ -50,7 +50,7 @@ export function SearchView({ at, text, back }: FolderSide & { readonly text: Byt
       while (next.value !== null && hits.value.length < enough)
         await ask(next.value, enough - hits.value.length, signal);
     });
-  // Before the first paint, which says that the search is under way.
+  // Start before the first paint, so that it already shows the search in progress.
   useLayoutEffect(() => {
     if (text !== '') search();
   }, []);

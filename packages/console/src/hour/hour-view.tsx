@@ -1,4 +1,4 @@
-/** The last hour: how much was asked, how long it took, how full the disks are, and what went wrong. */
+/** Metrics of the last hour: request rate, latency, disk usage and incidents. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import UPlot from 'uplot';
@@ -35,7 +35,7 @@ export function LastHour() {
         try {
           answer.value = await callJson<Answer>('/v1/hour', { signal });
         } catch (error) {
-          // A replica of an older release remembers nothing.
+          // A replica of an older release does not record these metrics.
           if (isRefusal(error, 404)) return;
         }
         await sleep(REFRESH_MS);
@@ -133,7 +133,7 @@ function Past({ all }: { readonly all: readonly PastProblem[] }) {
 interface ChartProps {
   readonly title: string;
   readonly at: readonly number[];
-  /** The curves by their names. */
+  /** The data series, by name. */
   readonly curves: Readonly<Record<string, Curve>>;
   readonly problems: readonly PastProblem[];
   readonly show: (value: number) => string;
@@ -142,13 +142,13 @@ interface ChartProps {
 const HEIGHT = 150;
 const INSTANT = ['no-leader', 'new-leader'];
 
-/** A chart of the last hour, with elections as lines and faults as shades. */
+/** A chart of the last hour, with elections as vertical lines and faults as shaded areas. */
 function Chart({ title, at, curves, problems, show }: ChartProps) {
   const lines = Object.entries(curves);
   const place = useRef<HTMLDivElement>(null);
   const legend = useRef<HTMLParagraphElement>(null);
   const width = useSignal(0);
-  /** The moment under the pointer; null: the latest. */
+  /** The index of the sample under the pointer, or null for the latest. */
   const chosen = useSignal<number | null>(null);
   useEffect(() => {
     const observer = new ResizeObserver(([entry]) => {
@@ -159,7 +159,7 @@ function Chart({ title, at, curves, problems, show }: ChartProps) {
   }, []);
   useEffect(() => {
     if (place.current === null || legend.current === null || width.value === 0) return undefined;
-    // A canvas does not know the colours of the page.
+    // A canvas cannot use the page's CSS colors directly.
     const colors = [...legend.current.querySelectorAll('i')].map((mark) => getComputedStyle(mark).color);
     const muted = getComputedStyle(legend.current).color;
     const fault = colors.at(-1) ?? muted;
@@ -167,7 +167,7 @@ function Chart({ title, at, curves, problems, show }: ChartProps) {
       {
         width: width.value,
         height: HEIGHT,
-        // Without room at the right, the last label is cut.
+        // Without padding on the right, the last label is clipped.
         padding: [null, 28, null, null],
         legend: { show: false },
         cursor: { y: false, points: { show: false } },

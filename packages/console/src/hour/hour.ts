@@ -1,4 +1,7 @@
-/** The last hour of all replicas (`GET /v1/hour`), put together for charts and sentences. Pure. */
+/**
+ * Aggregates the last hour of metrics and incidents from all replicas (`GET /v1/hour`) into chart series and
+ * descriptions. Pure functions.
+ */
 import { duration, shortTime } from '../parts/format.js';
 
 export interface ReplicaHour {
@@ -18,7 +21,7 @@ export interface ReplicaHour {
   readonly problems: readonly PastProblem[];
 }
 
-/** A value for each moment; null: nothing is known, or nobody asked for anything. */
+/** A time series. A sample is null if there is no data or there were no requests. */
 export type Curve = readonly (number | null)[];
 
 export interface Curves {
@@ -31,10 +34,13 @@ export interface Curves {
 }
 
 const HOUR_MS = 3_600_000;
-/** Shown even if the replicas do not run for that long. */
+/** The minimum time span of a chart, even if the replicas have not been running that long. */
 const SHOWN_MIN_MS = 120_000;
 
-/** `lostRows`: what replicas answered before they died or were restarted, as the others remember it. */
+/**
+ * `lostRows` holds the request metrics of replicas from before they crashed or restarted, as retained by the other
+ * replicas.
+ */
 export function curvesOf(replicas: readonly ReplicaHour[], lostRows: ReplicaHour['rows'] = []): Curves {
   const [first] = replicas;
   const newest = Math.max(...replicas.map(({ rows }) => rows.at(-1)?.at ?? 0));
@@ -61,7 +67,10 @@ export function curvesOf(replicas: readonly ReplicaHour[], lostRows: ReplicaHour
   };
 }
 
-/** The time within which this share of the requests was answered. Null: there was none. */
+/**
+ * Estimates a latency percentile from histogram buckets: the time within which this fraction of the requests completed.
+ * Returns null if there were no requests.
+ */
 export function percentile(
   counts: readonly number[],
   boundsMs: readonly number[],
@@ -77,13 +86,14 @@ export function percentile(
   return boundsMs.at(-1) ?? null;
 }
 
-/** Before that much is known, every new file would look like a trend. */
+/** With fewer samples, every new file would look like a trend. */
 const KNOWN_MIN = 6;
 const YEAR_MS = 365 * 86_400_000;
 
 /**
- * The day on which a disk will be full if it goes on like this. Null: not within a year, or too little is known.
- * The trend is the median of the slopes between all pairs, so that one large file makes none (Theil and Sen).
+ * Forecasts when a disk will be full at the current trend. Returns null if that is more than a year away, or if there
+ * are too few samples. The trend is the median of the slopes between all pairs of samples (the Theil-Sen estimator), so
+ * one large file does not create a trend.
  */
 export function fullAt(
   { freeBytes, disk }: Pick<ReplicaHour, 'freeBytes' | 'disk'>,
@@ -102,17 +112,17 @@ function sum(numbers: readonly number[]): number {
   return numbers.reduce((total, one) => total + one, 0);
 }
 
-// What went wrong, put together from what each replica saw, and told in sentences. Pure.
+// Merges the incidents that each replica observed, and describes them in sentences. Pure functions.
 
 export interface PastProblem {
   readonly what: string;
   readonly replica: number;
   readonly at: number;
-  /** When it ended; null: it goes on. */
+  /** When it ended, or null if it is ongoing. */
   readonly until: number | null;
   readonly leader?: number;
   readonly why?: string;
-  /** `apart`: the replica that `replica` did not hear, and that did not hear it. */
+  /** For `apart`: the replica that lost contact with `replica`, in both directions. */
   readonly other?: number;
 }
 
@@ -120,7 +130,7 @@ interface Told extends PastProblem {
   readonly by: number;
 }
 
-/** Replicas see the same thing a little later than each other. */
+/** Replicas observe the same incident at slightly different times. */
 const APART_MS = 5_000;
 
 function overlap(a: PastProblem, b: PastProblem): boolean {
@@ -156,7 +166,10 @@ export function pastProblems(
   return merged.reverse();
 }
 
-/** A replica that is cut off hears nobody, and knows of no leader. The others know better. */
+/**
+ * Weighs one replica's report against the others. A partitioned replica sees all its peers as silent and no leader, so
+ * the reports of the others take precedence.
+ */
 function judged(problem: Told, all: readonly Told[], against: number): readonly Told[] {
   const { what, replica, by } = problem;
   const same = (each: Told): boolean =>
@@ -171,7 +184,7 @@ function judged(problem: Told, all: readonly Told[], against: number): readonly 
   return [{ ...problem, what: 'apart', replica: Math.min(by, replica), other: Math.max(by, replica) }];
 }
 
-/** Did this replica run all the time, and see nothing of it? */
+/** True if this replica was running throughout and did not observe the incident. */
 function saysNo(id: number, problem: Told, all: readonly Told[]): boolean {
   const own = all.filter(({ by }) => by === id);
   const wasThere = own.every(({ what, at }) => what !== 'started' || at + APART_MS < problem.at);
@@ -187,7 +200,7 @@ function saysNo(id: number, problem: Told, all: readonly Told[]): boolean {
 
 function joined(a: PastProblem, b: PastProblem): PastProblem {
   const until = a.until === null || b.until === null ? null : Math.max(a.until, b.until);
-  // Only the leader knows why it stood for election.
+  // Only the leader has the reason for its campaign.
   return { ...a, ...(b.why ? b : {}), at: Math.min(a.at, b.at), until };
 }
 

@@ -1,4 +1,4 @@
-/** Small parts that all views use. */
+/** Basic UI components shared by all views. */
 import { type Signal, useSignal } from '@preact/signals';
 import type { ComponentChildren, ComponentProps } from 'preact';
 import { members } from '../state/cluster.js';
@@ -7,12 +7,12 @@ import { session, tokenName } from '../state/session.js';
 import { commandAt, type ShownCommand } from './command-text.js';
 import { setting } from './hooks.js';
 
-/** The props of a part that has others in it. */
+/** The props of a component that has children. */
 export interface Parent {
   readonly children: ComponentChildren;
 }
 
-/** A command to type, which begins with `kvctl`. A click copies it with the names of this cluster. */
+/** Displays a command that begins with `kvctl`. A click copies it, including the options that address this cluster. */
 export function Command({ text }: { readonly text: string }) {
   const told = useSignal('');
   const { start, where, rest } = commandHere(text);
@@ -32,7 +32,7 @@ export function Command({ text }: { readonly text: string }) {
   );
 }
 
-/** False: this browser lets no page copy. Without TLS it has no `clipboard`, except on its own machine. */
+/** Returns false if the browser does not allow copying. Without TLS, `clipboard` is available only on localhost. */
 async function copyText(text: string): Promise<boolean> {
   try {
     await navigator.clipboard.writeText(text);
@@ -70,7 +70,7 @@ export function Empty({ children }: Parent) {
   return <p class="empty">{children}</p>;
 }
 
-/** A little curve of the latest values. */
+/** A sparkline of the latest values. */
 export function Curve({ values, top }: { readonly values: readonly number[]; readonly top: number }) {
   const width = 72;
   const height = 20;
@@ -88,12 +88,12 @@ export function Curve({ values, top }: { readonly values: readonly number[]; rea
   );
 }
 
-/** A button that sends no form. */
+/** A button that does not submit its form. */
 export function Button(props: ComponentProps<'button'>) {
   return <button type="button" {...props} />;
 }
 
-/** A field that shows the text of a signal, and writes into it what is typed. */
+/** A text input with two-way binding to a signal. */
 export function Field({ text, ...props }: { readonly text: Signal<string> } & ComponentProps<'input'>) {
   return (
     <input
@@ -107,7 +107,7 @@ export function Field({ text, ...props }: { readonly text: Signal<string> } & Co
 
 interface SelectProps {
   readonly options: readonly string[];
-  /** Gets the place of the option that was chosen. */
+  /** Called with the index of the selected option. */
   readonly onChoice: (place: number) => void;
   readonly label?: string;
 }
@@ -122,7 +122,7 @@ export function Select({ options, onChoice, label }: SelectProps) {
   );
 }
 
-/** A form that the page handles itself. */
+/** A form whose submission is handled by the page, without navigation. */
 export function Form({ onSend, ...props }: { readonly onSend: () => unknown } & ComponentProps<'form'>) {
   const submit = (event: Event): void => {
     event.preventDefault();
@@ -131,12 +131,12 @@ export function Form({ onSend, ...props }: { readonly onSend: () => unknown } & 
   return <form {...props} onSubmit={submit} />;
 }
 
-/** A remark in a quiet colour. */
+/** Help text in a muted color. */
 export function Help({ children }: Parent) {
   return <p class="help">{children}</p>;
 }
 
-/** Text as it is. It may scroll, so the keyboard can reach it. */
+/** Preformatted text. It may scroll, so it is focusable by keyboard. */
 export function Verbatim({ kind = '', children }: { readonly kind?: string } & Parent) {
   return (
     <pre tabIndex={0} class={`value ${kind}`}>
@@ -145,7 +145,7 @@ export function Verbatim({ kind = '', children }: { readonly kind?: string } & P
   );
 }
 
-/** The title of what is open beside a folder, and the way back. */
+/** The title of a side panel, with its Close link. */
 export function SideTitle({ back, children }: { readonly back: string } & Parent) {
   return (
     <header class="title">
@@ -155,7 +155,7 @@ export function SideTitle({ back, children }: { readonly back: string } & Parent
   );
 }
 
-/** Makes the commands that the page shows reach the cluster of the page. */
+/** Adds the options that make a displayed command connect to this page's cluster. */
 function commandHere(command: string): ShownCommand {
   const addresses = members.value.map(({ address }) => address);
   return commandAt(command, {

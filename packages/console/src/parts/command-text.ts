@@ -1,4 +1,4 @@
-/** Writes commands so that they reach one cluster, and no other. Pure. */
+/** Formats kvctl commands with the options that address one specific cluster and no other. Pure functions. */
 
 /** The parts of a command. `where` names the cluster. */
 export interface ShownCommand {
@@ -11,11 +11,11 @@ export interface Place {
   readonly endpoints: readonly string[];
   readonly hasTls: boolean;
   readonly needsToken: boolean;
-  /** Where `kvctl cluster` keeps this cluster. Empty: it is not known, so the reader fills it in. */
+  /** The directory in which `kvctl cluster` stores this cluster. Empty if unknown; the user then fills it in. */
   readonly directory: string;
 }
 
-/** These work on files, or only explain something. */
+/** Commands that need no cluster: they work on files or only print help. */
 const WITHOUT_CLUSTER = /^(cert|recover) | --help$/;
 
 /** @param command begins with `kvctl` */

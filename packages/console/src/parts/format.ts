@@ -1,4 +1,4 @@
-/** Numbers and times for people. */
+/** Human-readable formatting of numbers, sizes and times. */
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
@@ -12,14 +12,17 @@ export function bytes(count: number): string {
   return `${value < 10 && unit > 0 ? value.toFixed(1) : Math.round(value)} ${UNITS[unit]}`;
 }
 
-/** A short time, as between two steps: `0.42 ms`, `12 ms`, `1.3 s`. Clocks differ, so it may be below 0, which counts as 0. */
+/**
+ * Formats a short interval, such as that between two steps: `0.42 ms`, `12 ms`, `1.3 s`. Clock skew can make it
+ * negative, which is shown as 0.
+ */
 export function shortTime(ms: number): string {
   if (ms >= 1000) return duration(ms);
   if (ms >= 10) return `${Math.round(ms)} ms`;
   return `${Math.max(0, ms).toFixed(ms < 1 ? 2 : 1)} ms`;
 }
 
-/** A time that people live through: `8 s`, `4 min`, `3 h`, `12 days`. */
+/** Formats a longer duration: `8 s`, `4 min`, `3 h`, `12 days`. */
 export function duration(ms: number): string {
   const seconds = ms / 1000;
   if (seconds < 10) return `${seconds.toFixed(1)} s`;
@@ -49,7 +52,7 @@ export function count(value: number): string {
   return value.toLocaleString('en');
 }
 
-/** `one of 3`, `2 of 5` */
+/** Formats a count with the singular or plural of a noun. */
 export function plural(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }

@@ -1,4 +1,7 @@
-/** Shows the explanation of a word beside it, on hover, focus and touch. One place for all words, always on screen. */
+/**
+ * The tooltip that explains a term on hover, focus and touch. One element serves all terms, and it is kept within the
+ * viewport.
+ */
 import { useRef } from 'preact/hooks';
 import { useUntilAborted } from './hooks.js';
 

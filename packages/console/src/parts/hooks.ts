@@ -1,9 +1,9 @@
-/** Work that belongs to a part of the page, and ends with it. */
+/** Hooks for asynchronous work that is tied to the lifetime of a component. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
 import { isAborted, sentenceOf } from '../api/call.js';
 
-/** An effect that ends through its signal: when an input changes, or the part is gone. */
+/** An effect that is canceled through its abort signal when an input changes or the component unmounts. */
 export function useUntilAborted(effect: (signal: AbortSignal) => unknown, inputs: readonly unknown[]): void {
   useEffect(() => {
     const stop = new AbortController();
@@ -16,16 +16,19 @@ type Task = (signal: AbortSignal) => Promise<unknown>;
 
 export interface Attempt {
   readonly isBusy: Signal<boolean>;
-  /** What went wrong with the last task; empty: nothing. */
+  /** The error message of the last task, or an empty string. */
   readonly problem: Signal<string>;
-  /** Begins a task, and aborts the one before. */
+  /** Starts a task and aborts the previous one. */
   readonly run: (task: Task) => void;
-  /** The same, but an old problem is shown until the task has ended. */
+  /** Like `run`, but the previous error stays visible until the task has finished. */
   readonly rerun: (task: Task) => void;
   readonly stop: () => void;
 }
 
-/** Runs requests, and keeps what went wrong. @param explain the sentence for an error; empty: it is none */
+/**
+ * Runs requests and tracks their busy and error state.
+ * @param explain returns the message for an error, or an empty string to ignore it
+ */
 export function useAttempt(explain: (error: unknown) => string = sentenceOf): Attempt {
   const isBusy = useSignal(false);
   const problem = useSignal('');
@@ -51,7 +54,7 @@ export function useAttempt(explain: (error: unknown) => string = sentenceOf): At
   return { isBusy, problem, run, rerun: (task) => void rerun(task), stop };
 }
 
-/** A handler that gives a signal this value. */
+/** Returns an event handler that sets a signal to this value. */
 export function setting<T>(signal: Signal<T>, value: T): () => void {
   return () => {
     signal.value = value;

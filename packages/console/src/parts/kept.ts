@@ -1,7 +1,13 @@
-/** Remembers small texts in the browser. Where it keeps nothing for pages, they last as long as the page. */
+/**
+ * Persists small strings in the browser's local or session storage. If storage is unavailable, they last only as long
+ * as the page.
+ */
 import { effect, type Signal, signal } from '@preact/signals';
 
-/** A signal that begins with what was kept under `name`. @param tabOnly forget it when the tab is closed */
+/**
+ * Returns a signal that is initialized from, and saved to, the storage entry `name`.
+ * @param tabOnly discard the value when the tab is closed
+ */
 export function kept(name: string, tabOnly = false): Signal<string> {
   const text = signal('');
   try {
@@ -12,11 +18,11 @@ export function kept(name: string, tabOnly = false): Signal<string> {
         if (text.value === '') store.removeItem(name);
         else store.setItem(name, text.value);
       } catch {
-        // There is no room.
+        // The storage quota is exhausted.
       }
     });
   } catch {
-    // This browser has no such store.
+    // Storage is not available in this browser.
   }
   return text;
 }

@@ -1,6 +1,9 @@
-/** Replicas as lanes side by side, and messages as arrows between them. 0 is the lane of a client. */
+/**
+ * Sequence diagram components: replicas as side-by-side lanes, and messages as arrows between them. Lane 0 is the
+ * client.
+ */
 
-/** The place of a lane, in percent. */
+/** The horizontal position of a lane, in percent. */
 function middle(id: number, ids: readonly number[]): number {
   return ((Math.max(0, ids.indexOf(id)) + 0.5) / ids.length) * 100;
 }
@@ -37,7 +40,7 @@ interface ArrowsProps {
 export function Arrows({ ids, from, to, lost = [], underWay = [] }: ArrowsProps) {
   const start = middle(from, ids);
   const x = (id: number): string => `${middle(id, ids)}%`;
-  /** How far the message came, on the way to that replica. */
+  /** How far the message traveled toward that replica. */
   const reached = (id: number): string => {
     const share = lost.includes(id) ? 0.7 : underWay.includes(id) ? 0.75 : 1;
     return `${start + (middle(id, ids) - start) * share}%`;

@@ -1,6 +1,6 @@
 /**
- * Streams of events end while nobody sees the page, and begin anew when somebody does. A browser opens only six
- * connections to a replica, for all its tabs together.
+ * Stops event streams while the page is hidden, and restarts them when it becomes visible. A browser opens only six
+ * connections to a replica, shared by all its tabs.
  */
 const HIDDEN_MS = 5_000;
 

@@ -1,4 +1,7 @@
-/** The board: a column for each slot and election, a row for each replica, and details of the one that is chosen. */
+/**
+ * Renders the protocol board: a column for each slot and election, a row for each replica, and the details of the
+ * selected column.
+ */
 import { type Signal, useSignal } from '@preact/signals';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 import { Button, Help, Term } from '../parts/basics.js';
@@ -21,7 +24,7 @@ export interface BoardViewProps {
   readonly board: Board;
   /** The column whose details are shown; empty: the latest slot. */
   readonly picked: Signal<string>;
-  /** The replica that acts at this moment of a trace; 0: none. */
+  /** The replica that acts at the current position of a trace, or 0 for none. */
   readonly active?: number;
   /** How many replicas vote. 0: all that are on the board. */
   readonly voters?: number;
@@ -120,7 +123,7 @@ export function BoardView({ board, picked, active = 0, voters = 0, version }: Bo
   );
 }
 
-/** One column takes the focus. The arrow keys lead to the others. */
+/** Roving focus: only one column is a tab stop, and the arrow keys move to the others. */
 function moveByKey(event: KeyboardEvent): void {
   const { target } = event;
   const by = directionOf(event);
@@ -257,7 +260,7 @@ interface SlotTimesProps {
   readonly rows: readonly Row[];
 }
 
-/** When each replica did what in one slot, on a common line of time. */
+/** Shows when each replica reached each stage of one slot, on a shared timeline. */
 function SlotTimes({ board, column, rows }: SlotTimesProps) {
   const { slot, at, leader, ballot, value, commands, about, revision, cells } = column;
   const end = Math.max(at + 0.1, ...[...cells.values()].flatMap((cell) => Object.values(cell)));

@@ -1,7 +1,7 @@
 /**
- * What the replicas did, put together from their steps: a column for each slot and for each election, with what
- * each replica did there. The live view and the player of traces show the same board. No step comes before its
- * cause, but some steps are missing.
+ * The model of the protocol board, built from the steps that the replicas report: a column for each slot and each
+ * election, recording what each replica did there. The live view and the trace player share this model. Steps arrive in
+ * causal order, but some may be missing.
  */
 import { clock, shortTime } from '../parts/format.js';
 import { commandWord, SIGNS_OF_LIFE, type Stage, STAGES, type Step } from './step.js';
@@ -16,14 +16,14 @@ export class SlotColumn {
   leader = 0;
   value = '';
   commands = 0;
-  /** What its first commands are about, such as `put greeting`. */
+  /** Summaries of its first commands, such as `put greeting`. */
   about: string[] = [];
   revision: number | null = null;
   readonly cells = new Map<number, Cell>();
 
   /**
    * @param at when it was proposed, or first seen
-   * @param place the time by which columns are sorted. It never changes, so that no column moves
+   * @param place the time by which columns are sorted. It never changes, so columns do not move
    */
   constructor(
     readonly slot: number,
@@ -35,7 +35,7 @@ export class SlotColumn {
 export class ElectionColumn {
   readonly type = 'election';
   why = '';
-  /** `probing`: the others are only asked whether they would agree. */
+  /** `probing`: the candidate is only checking whether the others would support it (Raft: pre-vote). */
   phase: 'probing' | 'preparing' | 'won' | 'lost' = 'probing';
   wonAt: number | null = null;
   /** When each promise was on disk. */
@@ -63,14 +63,14 @@ export class Row {
   constructor(readonly id: number) {}
 }
 
-/** Does the slot only say that clients are still there? Such slots would hide the others. */
+/** True if the slot contains only client keep-alives. Such slots would crowd out the others. */
 export function isSignOfLife(column: Column): boolean {
   return (
     column.type === 'slot' && column.about.length > 0 && column.about.every((word) => SIGNS_OF_LIFE.has(word))
   );
 }
 
-/** The most columns kept that are only signs of life, so that they do not push out the rest. */
+/** The maximum number of keep-alive columns retained, so that they do not evict the rest. */
 const SIGNS_KEPT = 15;
 const REQUESTS_KEPT = 2_000;
 
@@ -79,10 +79,10 @@ export class Board {
   readonly #kept: number;
   readonly #slots = new Map<number, SlotColumn>();
   readonly #elections = new Map<string, ElectionColumn>();
-  /** What requests ask, by their names. */
+  /** A summary of each request, by request name. */
   readonly #requests = new Map<string, string>();
 
-  /** @param kept how many columns are remembered */
+  /** @param kept the maximum number of columns retained */
   constructor(ids: Iterable<number> = [], kept = 60) {
     this.#kept = kept;
     for (const id of ids) this.row(id);
@@ -109,14 +109,14 @@ export class Board {
     this.#forget();
   }
 
-  /** Adds what happened before the page was open. Steps that the page has seen count more. */
+  /** Backfills stage times from before the page was opened. Steps that the page received live take precedence. */
   remember(slot: number, replica: number, cell: Cell): void {
     const column = this.#slots.get(slot);
     column?.cells.set(replica, { ...cell, ...column.cells.get(replica) });
     if (cell.applied !== undefined) this.#onApplied(replica, slot);
   }
 
-  /** Adds a step of an election from before the page was open. */
+  /** Backfills an election step from before the page was opened. */
   rememberElection(step: Step): void {
     if (step.ballot !== undefined) this.#onElection(step.ballot, step);
     this.#forget();
@@ -127,8 +127,8 @@ export class Board {
   }
 
   /**
-   * True if a replica must have been further in a slot than it told. Either it applied a later slot, or it leads,
-   * and the other replicas' steps show that the slot was proposed or chosen.
+   * True if a replica must have progressed further in a slot than it has reported. Either it has applied a later slot,
+   * or it is the leader and the other replicas' steps show that the slot was proposed or chosen.
    */
   isUntold(column: SlotColumn, id: number): boolean {
     const cell = column.cells.get(id);
@@ -218,8 +218,8 @@ export class Board {
 }
 
 /**
- * The stage that a replica has reached in a slot; null: none. A value that is not on its disk counts as accepted
- * only, even if the leader has already told that it is chosen.
+ * Returns the stage that a replica has reached in a slot, or null for none. A value that is not yet on its disk counts
+ * only as accepted, even if the leader has already announced that it is chosen.
  */
 export function furthest(cell: Cell | undefined): Stage | null {
   if (cell !== undefined && cell.durable === undefined && STAGES.some((stage) => cell[stage] !== undefined))
@@ -227,16 +227,19 @@ export function furthest(cell: Cell | undefined): Stage | null {
   return STAGES.findLast((stage) => cell?.[stage] !== undefined) ?? null;
 }
 
-// How an election went, in sentences. Pure.
+// Describes the course of an election in sentences. Pure function.
 
-/** `voters`: how many replicas vote; others may be on the board, too. `leader`: who leads now, if that is known. */
+/**
+ * `voters` is the number of voting replicas; the board may show others too. `leader` is the current leader, if known.
+ */
 export function electionStory(
   { candidate, at, wonAt, phase, promises }: ElectionColumn,
   voters: number,
   leader = 0,
 ): string {
   const others = [...promises.keys()].filter((id) => id !== candidate).sort((a, b) => a - b);
-  // It won, so it had more promises than are known. Replicas forget what they told when they are restarted.
+  // The candidate won, so it had more promises than were observed. Replicas lose their reported steps when they
+  // restart.
   const promised =
     wonAt !== null && others.length + 1 <= voters / 2
       ? 'A majority promised to follow; who they were is not known any more.'
@@ -262,7 +265,7 @@ export interface SlotLine {
   readonly replicas: readonly (Readonly<Record<string, number | null>> & { readonly id: number })[];
 }
 
-/** Puts a line of `GET /v1/slots` on the board. Its times are on one clock already. */
+/** Adds a line of `GET /v1/slots` to the board. Its times have already been converted to one clock. */
 export function applyLine(
   board: Board,
   { slot, ballot: known, value, commands, bytes, revision, replicas }: SlotLine,

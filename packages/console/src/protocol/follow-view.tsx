@@ -1,4 +1,4 @@
-/** Follows one request of a client through the replicas in slow motion, after it has happened. */
+/** Traces one client request through the replicas, and replays it in slow motion after it has happened. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { Button, Help } from '../parts/basics.js';
@@ -11,9 +11,9 @@ import { begins, isOver, type Scene, storyOf } from './story.js';
 
 const SCENE_MS = 1_100;
 const STEPS_KEPT = 4_000;
-/** Under load not every request is told. After this time, any other request is shown. */
+/** Under load, not every request is reported. After this time, any other request is shown instead. */
 const WANTED_MS = 3_000;
-/** Time until a request is given up: a replica may be down, or its disk may hang. */
+/** How long a request is followed before giving up: a replica may be down, or its disk may hang. */
 const FOLLOWED_MS = 60_000;
 
 interface FollowViewProps {
@@ -26,7 +26,7 @@ interface FollowViewProps {
 
 export function FollowView({ ids, wanted, onClose }: FollowViewProps) {
   const scenes = useSignal<readonly Scene[]>([]);
-  // Before the first paint, because the request may have been sent together with opening this view.
+  // Subscribe before the first paint, because the request may have been sent at the moment this view was opened.
   useLayoutEffect(() => {
     const steps: Step[] = [];
     const anyFromMs = performance.now() + (wanted === '' ? 0 : WANTED_MS);

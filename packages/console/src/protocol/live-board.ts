@@ -1,4 +1,6 @@
-/** The board of the live cluster. It goes on while other views are open, so that nobody misses an election. */
+/**
+ * The protocol board of the live cluster. It keeps updating while other views are open, so that no election is missed.
+ */
 import { effect, signal } from '@preact/signals';
 import { allLines } from '../api/streams.js';
 import { connection, replicas } from '../state/cluster.js';
@@ -8,12 +10,12 @@ import { applyLine, Board, type SlotLine } from './board.js';
 import type { Step } from './step.js';
 
 export const board = new Board();
-/** The latest steps, for a picture of them. */
+/** The latest steps, for the sequence diagram. */
 export const recent: Step[] = [];
 const RECENT_MAX = 1_000;
 /** Changes when the board has to be drawn again. */
 export const version = signal(0);
-/** While this is true, the picture stands still. What happens meanwhile is added afterwards. */
+/** While this is true, the display is frozen. Steps that arrive in the meantime are buffered and applied afterward. */
 export const isHeld = signal(false);
 
 let frame = 0;
@@ -67,11 +69,11 @@ effect(() => {
 
 const SLOTS = 30;
 
-/** Does nothing if the replica has no such path, as in release 0.1.0. */
+/** Does nothing if the replica lacks this endpoint, as in release 0.1.0. */
 async function recall(board: Board): Promise<void> {
   try {
     for (const line of await allLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applyLine(board, line);
   } catch {
-    // If the past cannot be read, the board begins with the present.
+    // If past slots cannot be read, the board starts from the present.
   }
 }

@@ -1,14 +1,17 @@
-/** A picture of a run: replicas as lines, messages as arrows, and what was written and chosen. It can be saved as SVG. */
+/**
+ * A sequence diagram of a run: replicas as lifelines, messages as arrows, and marks for what was written and chosen. It
+ * can be saved as SVG.
+ */
 import { useRef } from 'preact/hooks';
 import type { Step } from './step.js';
 
 const LANE = 150;
 const ROW = 17;
-/** The most marks and arrows in a picture: the latest ones. */
+/** The maximum number of marks and arrows in a diagram. The latest ones are kept. */
 const SHOWN_MAX = 150;
 const DRAWN = /^(prepare|promise|nack|accept|accepted|notice|fetch|chosen)$/;
 
-/** What is written beside the line of a replica. */
+/** The labels shown next to a replica's lifeline, by step type. */
 const NOTES: Readonly<Record<string, (step: Step) => string>> = {
   promised: ({ ballot }) => `promises ${ballot}`,
   leading: () => 'leads',
@@ -18,7 +21,7 @@ const NOTES: Readonly<Record<string, (step: Step) => string>> = {
   stopped: () => 'is down ✕',
 };
 
-/** A live cluster tells no messages. These are the ones that its steps prove. */
+/** A live cluster does not report messages, so this infers the ones that its steps imply. */
 function messagesOf(steps: readonly Step[]): Step[] {
   return steps.flatMap((step) => {
     const arrow = (message: string, isCause: (each: Step) => boolean): Step[] =>
@@ -47,7 +50,7 @@ function messagesOf(steps: readonly Step[]): Step[] {
   });
 }
 
-/** The marks and arrows to draw. Of a message that was sent again and again in vain, one arrow is enough. */
+/** Selects the marks and arrows to draw. A message that was retransmitted and lost repeatedly gets only one arrow. */
 function drawnOf(all: readonly Step[]): Step[] {
   const steps = all
     .filter(({ type, message = '' }) => type !== 'message' || DRAWN.test(message))
@@ -73,7 +76,7 @@ export function Picture({
 }) {
   const svg = useRef<SVGSVGElement>(null);
   const drawn = drawnOf(steps);
-  // A row for each thing that happened: an hour between two takes no more room than a microsecond.
+  // One row per event, not to scale: a gap of an hour takes no more space than a microsecond.
   const arrivals = drawn.flatMap((step) =>
     typeof step.arrives === 'number' ? { at: step.arrives, step, isEnd: true } : [],
   );

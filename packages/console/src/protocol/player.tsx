@@ -1,20 +1,20 @@
-/** Plays a list of steps: forwards and back, one at a time or by itself. */
+/** Playback controls for a list of steps: forward and backward, single-stepping or autoplay. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { Button } from '../parts/basics.js';
 
 export interface Player {
-  /** Where it is, from 0 to `last`. */
+  /** The current position, from 0 to `last`. */
   readonly at: Signal<number>;
   readonly last: number;
   readonly playing: Signal<boolean>;
-  /** True when it makes further steps behind the last one. */
+  /** True if the player generates further steps beyond the last one. */
   readonly goesOn?: boolean;
-  /** Goes to a place, and stays there. */
+  /** Jumps to a position and pauses there. */
   readonly go: (at: number) => void;
 }
 
-/** @param stayMs how long it stays at a place while it plays; null: until somebody moves it */
+/** @param stayMs how long autoplay stays at a position, or null to wait until the user advances it */
 export function usePlayer(
   first: number,
   last: number,
@@ -64,7 +64,7 @@ export function StepButtons({ player: { at, last, playing, goesOn, go }, back, o
   );
 }
 
-/** Where the arrow keys lead. Undefined for other keys. */
+/** Maps the left and right arrow keys to -1 and 1. Returns undefined for other keys. */
 export function directionOf({ key }: KeyboardEvent): number | undefined {
   return { ArrowLeft: -1, ArrowRight: 1 }[key];
 }

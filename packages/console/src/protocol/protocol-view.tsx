@@ -1,4 +1,4 @@
-/** The protocol at work: what each replica does with each change, live, or from a trace of the simulator. */
+/** The Protocol view: visualizes what each replica does with each change, either live or from a simulator trace. */
 import { useSignal } from '@preact/signals';
 import { call, sentenceOf } from '../api/call.js';
 import { BreakButtons } from '../cluster/break-buttons.js';
@@ -14,7 +14,7 @@ import { Picture } from './picture.js';
 import { readTrace, type Trace } from './trace.js';
 import { TraceView } from './trace-view.js';
 
-/** The key that the page writes for a trial. No program uses this name. */
+/** The key that the page writes for a demonstration request. No application uses this name. */
 const TRIAL_KEY = 'kvd/console/hello';
 
 export function ProtocolView() {
@@ -57,7 +57,7 @@ function Live() {
   const ids = members.value.map(({ id }) => id);
 
   const picked = useSignal('');
-  /** Counts the requests that were followed, so that each gets a new view; 0: none. */
+  /** Counts the followed requests, so that each gets a fresh view. 0 if none is being followed. */
   const following = useSignal(0);
   const isPictured = useSignal(false);
   const wanted = useSignal('');
@@ -124,7 +124,7 @@ function Live() {
   );
 }
 
-/** Buttons that break something to watch. Only on a cluster for trying. */
+/** Fault injection buttons, for watching how the protocol reacts. Only on a local test cluster. */
 function BreakHere({ ids }: { readonly ids: readonly number[] }) {
   if (local.value === null) return null;
   return (

@@ -1,4 +1,7 @@
-/** A step of a replica, as `GET /v1/live` and the trace files of the simulator tell it (LIVE.md), and in words. */
+/**
+ * A protocol step of a replica, as reported by `GET /v1/live` and by the simulator's trace files (LIVE.md), and its
+ * human-readable description.
+ */
 
 export interface Step {
   readonly type: string;
@@ -14,7 +17,7 @@ export interface Step {
   readonly kind?: string;
   readonly key?: string | null;
 
-  /** For a request where it came from: `client`, `self`, or a replica's number. For a message its sender. */
+  /** For a request, its origin: `client`, `self`, or a replica's id. For a message, its sender. */
   readonly from?: number | string;
   readonly to?: number;
   readonly as?: string;
@@ -26,7 +29,7 @@ export interface Step {
   readonly role?: string;
   /** On the leader's step: the other replicas that had voted. */
   readonly votes?: readonly number[];
-  /** True if the cause of this step was not told: the report is late, or was lost. */
+  /** True if the cause of this step has not been reported: the report is late, or was lost. */
   readonly untold?: true;
   /** For messages in a trace. `arrives` is null when the message was lost. */
   readonly message?: string;
@@ -36,11 +39,11 @@ export interface Step {
   readonly text?: string;
 }
 
-/** How far a replica may be in a slot. */
+/** The stages that a replica passes through in a slot. */
 export const STAGES = ['accepted', 'durable', 'chosen', 'applied'] as const;
 export type Stage = (typeof STAGES)[number];
 
-// Steps in sentences, for people who have not read about Paxos.
+// Descriptions of steps, written for readers who are not familiar with Paxos.
 
 export const STAGE_WORDS: Readonly<Record<Stage, string>> = {
   accepted: 'accepted',
@@ -68,7 +71,7 @@ export function valueWord(value: string, commands: number): string {
   return VALUES[value] ?? value;
 }
 
-/** Commands that are about no key. */
+/** Labels for commands that have no key. */
 const KINDS: Readonly<Record<string, string>> = {
   'open-session': 'client arrives',
   'keep-alive': 'client is alive',
@@ -80,7 +83,7 @@ const KINDS: Readonly<Record<string, string>> = {
   'keyed-outcome': 'what became of it?',
 };
 
-/** Words for the commands that only keep sessions and leases alive, or end those that are over. */
+/** The labels of the commands that only keep sessions and leases alive, or remove those that have ended. */
 export const SIGNS_OF_LIFE: ReadonlySet<string> = new Set(
   ['open-session', 'keep-alive', 'close-session', 'lease-keep-alive', 'expire-leases'].map((kind) =>
     commandWord(kind),
@@ -92,7 +95,7 @@ export function commandWord(kind: string, key?: string | null): string {
   return typeof key === 'string' ? `${kind} ${key}` : (KINDS[kind] ?? kind.replaceAll('-', ' '));
 }
 
-/** Messages in words. Those that are missing here are shown by their names (WIRE.md). */
+/** Descriptions of messages. Messages not listed here are shown by name (WIRE.md). */
 const MESSAGES: Readonly<Record<string, string>> = {
   probe: 'would you let me lead?',
   'probe-answer': 'answers whether it would',

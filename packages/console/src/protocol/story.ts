@@ -1,6 +1,6 @@
 /**
- * The way of one request through the replicas. Picks the steps that belong to it, and puts them in an order that
- * makes sense.
+ * Reconstructs the path of one request through the replicas: selects the steps that belong to it and puts them in
+ * order.
  */
 import type { Step } from './step.js';
 
@@ -15,19 +15,19 @@ export interface Scene {
 const CHANGES = new Set(['put', 'delete', 'delete-range', 'txn', 'add']);
 const READS = new Set(['get', 'scan']);
 
-/** True if a client's request begins here that is worth following. */
+/** True if this step starts a client request that is worth following. */
 export function begins({ type, from, kind = '' }: Step): boolean {
   return type === 'received' && from === 'client' && (CHANGES.has(kind) || READS.has(kind));
 }
 
 /**
- * The steps of `request` among all that were seen, whose times are on one clock. `members` are asked also when they say
- * nothing.
+ * Selects the steps of `request` from all observed steps, whose times must be on one clock. `members` are shown as
+ * recipients even if they reported no steps.
  */
 export function storyOf(steps: readonly Step[], request: string, members: readonly number[] = []): Scene[] {
   const names = new Set([request]);
   const slots = new Set<number>();
-  // A step that is told very late may connect more steps, so this repeats until nothing is added.
+  // A step that is reported very late may link in further steps, so repeat until nothing is added.
   for (let size = -1; size !== names.size + slots.size; ) {
     size = names.size + slots.size;
     for (const step of steps) {
@@ -59,14 +59,14 @@ function partiesOf(step: Step, leader: number, ids: readonly number[]): Omit<Sce
     return { from: replica, to: others };
   if (type === 'durable' && replica !== leader && leader !== 0) return { from: replica, to: [leader] };
   if (type !== 'answered') return { from: replica, to: [] };
-  // The name of a request that came from another replica begins with that one's number.
+  // The name of a request forwarded by another replica begins with that replica's id.
   const asker = Number(step.request?.split(':')[0]);
   return { from: replica, to: [asker === replica ? 0 : asker] };
 }
 
 /**
- * True if every replica that was asked has answered, and each of `members` has the change on disk. Replicas tell
- * their steps at different times.
+ * True if every replica that received the request has responded, and each of `members` has the change on disk. Replicas
+ * report their steps at different times.
  */
 export function isOver(scenes: readonly Scene[], members: readonly number[]): boolean {
   const named = (type: string, field: 'request' | 'as'): string[] =>

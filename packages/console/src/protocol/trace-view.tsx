@@ -1,4 +1,7 @@
-/** Plays a trace: the board as it was at each step, forwards and back, to where a rule broke. */
+/**
+ * The trace player: shows the board as it was at each step, forward and backward, up to the point where an invariant
+ * was violated.
+ */
 import { useComputed, useSignal } from '@preact/signals';
 import { Button } from '../parts/basics.js';
 import { clock } from '../parts/format.js';
@@ -15,7 +18,7 @@ const PICTURED = 200;
 
 interface TraceProps {
   readonly trace: Trace;
-  /** The words on the button that closes it. */
+  /** The label of the button that closes the player. */
   readonly closes?: string;
   readonly onClose: () => void;
 }

@@ -1,4 +1,4 @@
-/** Reads a trace that `kvd-sim --trace-file` wrote: JSON lines, the first of which says what it is. */
+/** Parses a trace written by `kvd-sim --trace-file`: JSON lines, the first of which is a header. */
 import { Board } from './board.js';
 import type { Step } from './step.js';
 
@@ -8,7 +8,7 @@ export interface Trace {
   readonly scenario: string;
   readonly replicas: readonly number[];
   readonly steps: readonly Step[];
-  /** Where the broken rule was noticed; null: all held. */
+  /** The position at which an invariant violation was detected, or null if there was none. */
   readonly brokenAt: number | null;
 }
 
@@ -20,7 +20,7 @@ export function readTrace(text: string, name: string): Trace {
       const value: unknown = JSON.parse(line);
       if (typeof value === 'object' && value !== null) return value;
     } catch {
-      // Told below.
+      // Reported below.
     }
     throw new Error(`line ${i + 1} is no JSON object`);
   });

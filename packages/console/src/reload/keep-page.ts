@@ -1,17 +1,20 @@
-/** Lets the browser keep this page (worker.ts), so that it can be loaded again while its replica is silent. */
+/**
+ * Registers the service worker (worker.ts) that caches this page, so that the page can be reloaded while its replica is
+ * unreachable.
+ */
 import { signal } from '@preact/signals';
 
 /** Where the build puts the worker. */
 const WORKER = '/console/worker.js';
 
-/** False: the browser allows no worker here, as for addresses without TLS on other machines. */
+/** False if the browser does not allow a service worker here, as for remote addresses without TLS. */
 export const isKept = signal(false);
 
 interface Policy {
   createScriptURL(url: string): string;
 }
 
-/** Browsers that have this take no plain text for the address of a script. */
+/** Browsers that support Trusted Types do not accept a plain string as a script URL. */
 interface TrustedTypes {
   createPolicy(name: string, policy: Policy): Policy;
 }

@@ -1,6 +1,6 @@
 /**
- * Runs in the browser beside the page. It keeps the files of the page, and loads them while their replica is silent.
- * Browsers allow that for addresses with TLS, and on the replica's own machine.
+ * The console's service worker. It caches the page's files and serves them while their replica is unreachable. Browsers
+ * allow service workers only for addresses with TLS and on localhost.
  */
 
 /** The files of this release. The build fills them in. */
@@ -16,11 +16,11 @@ interface Fetch extends Work {
 }
 
 interface Install extends Work {
-  /** Lets requests pass by this worker. Not all browsers have it. */
+  /** Lets requests bypass this worker. Not all browsers support it. */
   addRoutes?(route: object): Promise<void>;
 }
 
-/** What a worker has besides what a page has. */
+/** The parts of the service worker's global scope that a page does not have. */
 interface Worker {
   readonly registration: ServiceWorkerRegistration;
   skipWaiting(): Promise<void>;
@@ -32,10 +32,10 @@ interface Worker {
 const worker = self as unknown as Worker;
 const PAGE = '/';
 const FOLDER = '/console/';
-/** Other programs may have had this address, and keep files of their own. */
+/** Other applications may have used this origin, and may have caches of their own. */
 const OWN = 'kvd ';
 const NAME = `${OWN}${FILES.join(' ')}`;
-/** A replica that has not sent the page by then is paused, or its machine is gone. */
+/** A replica that has not sent the page within this time is paused, or its machine is down. */
 const WAIT_MS = 1_500;
 
 worker.addEventListener('install', (event) => {
@@ -60,7 +60,7 @@ async function keepAll(): Promise<void> {
   await cache.addAll(FILES.map((file) => `${FOLDER}${file}`));
 }
 
-/** Removes what earlier releases kept. */
+/** Deletes the caches of earlier releases. */
 async function dropOthers(): Promise<void> {
   const names = await caches.keys();
   const old = names.filter((name) => name.startsWith(OWN) && name !== NAME);
@@ -85,7 +85,10 @@ async function pageFor(event: Fetch): Promise<Response> {
   return Promise.race([sent.catch(() => kept), late]);
 }
 
-/** The answer may name other members than before. Another program that has taken the address gets rid of this worker. */
+/**
+ * Refreshes the cached response, which may list different members than before. If another application has taken over
+ * the address, this worker unregisters itself.
+ */
 async function compare(page: Response, kept: Response): Promise<void> {
   if (!page.ok) return;
   const copy = page.clone();

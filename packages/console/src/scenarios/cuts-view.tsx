@@ -1,4 +1,7 @@
-/** Buttons that cut links and groups of a cluster for trying, and what is cut now. */
+/**
+ * Buttons that inject network partitions into a local test cluster, by link or by group, and the list of active
+ * partitions.
+ */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { Button, Help, Problem } from '../parts/basics.js';
@@ -9,7 +12,7 @@ import { hrefOf } from '../state/route.js';
 
 const LOOK_MS = 1_000;
 
-/** The lesson on the live cluster, with one click. */
+/** Reproduces the lesson on the live cluster with one click. */
 export function TryLive({ lesson }: { readonly lesson: string }) {
   const { isBusy, problem, run } = useAttempt();
   if (local.value === null) return null;
@@ -41,7 +44,7 @@ const LEFT_OUT: Readonly<Record<string, string>> = {
     'On the page Cluster, “Wipe” removes the disk of a replica. “Start again” brings it back without one.',
 };
 
-/** Cuts any link, or any group. */
+/** Buttons that cut any network link, or isolate any group of replicas. */
 export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
   const { isBusy, problem, run } = useAttempt();
   const group = useSignal<readonly number[]>([]);
@@ -81,7 +84,7 @@ export function CutButtons({ ids }: { readonly ids: readonly number[] }) {
   );
 }
 
-/** What is cut now, and for how long. */
+/** Shows which links are currently cut, and for how much longer. */
 export function CutsNow() {
   const { isBusy, problem, run } = useAttempt();
   const cuts = local.value?.cuts ?? [];
@@ -105,7 +108,7 @@ export function CutsNow() {
   );
 }
 
-// Cutting the network of a cluster on this machine. The replicas mend it by themselves.
+// Injects network partitions into a local cluster. The replicas heal them automatically.
 
 /** Groups of replicas that will not reach each other. */
 export type Sides = readonly (readonly number[])[];
@@ -113,7 +116,7 @@ export type Sides = readonly (readonly number[])[];
 /** @throws ApiError */
 async function cut(sides: Sides): Promise<void> {
   await inflict({ do: 'cut', sides });
-  // The page turns to the replica that hears most of the others: there one sees what happens next.
+  // Switch to the replica that can reach the most peers, since it shows best what happens next.
   const heard = (a: number): number => members.value.filter(({ id }) => !isBetween(a, id, sides)).length;
   const [best] = members.value.toSorted((a, b) => heard(b.id) - heard(a.id));
   if (best !== undefined && heard(best.id) > heard(askedId.value)) await turnTo(best);
@@ -131,7 +134,7 @@ export interface Trial {
   readonly run: () => Promise<void>;
 }
 
-/** What can be cut with one click, by the lesson that it belongs to. */
+/** The faults that can be injected with one click, by lesson name. */
 function trials(): Readonly<Record<string, Trial>> {
   const ids = members.value.map(({ id }) => id);
   const leader = leadership.value?.leader ?? 0;

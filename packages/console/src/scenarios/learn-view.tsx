@@ -1,4 +1,4 @@
-/** Lessons about Paxos: a list of them, or the one that the address names. */
+/** The Learn view: a list of Paxos lessons, or the lesson selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
 import { Button, Help, Problem } from '../parts/basics.js';
@@ -9,7 +9,7 @@ import { TryLive } from './cuts-view.js';
 import { type Lesson, lessons, loadLessons, type Moment, type Question } from './lesson.js';
 import { MomentView } from './moment-view.js';
 
-/** Time to look at the picture, and to read a letter. */
+/** The autoplay delay: a fixed time to look at the diagram, plus reading time per character. */
 const LOOK_MS = 3_000;
 const LETTER_MS = 45;
 
@@ -66,9 +66,9 @@ interface LessonViewProps {
 
 /** One lesson: what happens, why, and a question before the answer; below it the disks and the messages. */
 function LessonView({ lesson: { name, title, about, moments }, next }: LessonViewProps) {
-  /** The reader's answers, by the moment that asked. */
+  /** The user's answers, by the index of the moment that posed the question. */
   const answers = useSignal<Readonly<Record<number, number>>>({});
-  // It leaves time to read each moment, and waits where something is asked.
+  // Autoplay allows time to read each moment, and pauses at unanswered questions.
   const player = usePlayer(0, moments.length - 1, true, (place) => {
     const { sentence, why, question } = moments[place] as Moment;
     return question !== null && !(place in answers.value)
@@ -146,7 +146,7 @@ function Verdict({ question, choice }: { readonly question: Question; readonly c
   );
 }
 
-/** The arrow keys step, but where they move something else. */
+/** Steps with the arrow keys, unless the focused element uses them itself. */
 function useArrowKeys(move: (by: number) => void): void {
   useLayoutEffect(() => {
     const onKey = (event: KeyboardEvent): void => {

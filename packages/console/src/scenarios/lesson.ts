@@ -1,4 +1,7 @@
-/** The lessons that the simulator played (packages/sim/src/lessons). They are fetched when somebody opens the page. */
+/**
+ * The lessons recorded by the simulator (packages/sim/src/lessons). They are loaded lazily, when the Learn view is
+ * opened.
+ */
 import { signal } from '@preact/signals';
 
 export interface Lesson {
@@ -18,7 +21,9 @@ export interface Moment {
   readonly isFault: boolean;
   readonly isElection: boolean;
   readonly replicas: readonly LessonReplica[];
-  /** What a majority has had on disk in each slot. More than one value: a rule was broken. */
+  /**
+   * The values that a majority has had on disk in each slot. More than one value means that an invariant was violated.
+   */
   readonly chosen: readonly { readonly slot: number; readonly values: readonly string[] }[];
   readonly messages: readonly LessonMessage[];
   readonly clients: readonly { readonly value: string; readonly replica: number; readonly answer: string }[];
@@ -28,7 +33,7 @@ export interface Question {
   readonly text: string;
   readonly answers: readonly string[];
   readonly right: number;
-  /** For each answer why it fails. */
+  /** For each answer, the explanation of why it is wrong. */
   readonly fails: readonly string[];
 }
 
@@ -58,10 +63,10 @@ export interface LessonMessage {
   readonly value: string;
 }
 
-/** Null: they are not there yet. */
+/** Null until the lessons have been loaded. */
 export const lessons = signal<readonly Lesson[] | null>(null);
 
-/** @throws TypeError if the replica does not answer */
+/** @throws TypeError if the replica does not respond */
 export async function loadLessons(): Promise<void> {
   if (lessons.value !== null) return;
   const { default: told } = await import('./lessons.json', { with: { type: 'json' } });

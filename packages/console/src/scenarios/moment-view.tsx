@@ -1,4 +1,4 @@
-/** One moment of a lesson: the promise and the log on each disk, the messages, and what clients were told. */
+/** One moment of a lesson: the promise and the log on each disk, the messages, and the responses to clients. */
 import { Term } from '../parts/basics.js';
 import { Arrows, LaneNames } from '../parts/lanes.js';
 import type { LessonMessage, LessonReplica, LogEntry, Moment } from './lesson.js';
@@ -137,7 +137,7 @@ function Words() {
   );
 }
 
-// Who said what to whom since the moment before, and what clients were told. Heartbeats are left out.
+// The messages sent since the previous moment, and the responses to clients. Heartbeats are omitted.
 
 const SAYS: Readonly<Record<string, (message: LessonMessage) => string>> = {
   prepare: ({ ballot }) => `“Promise me ballot ${ballot}, and tell me what you have accepted.”`,
@@ -203,7 +203,7 @@ function Clients({ clients }: Moment) {
 
 const COLOURS: ReadonlySet<string> = new Set(['blue', 'green', 'orange']);
 
-/** A spot in the colour that a value names, so that the eye can follow it. Other entries have none. */
+/** A dot in the color that a value names, which makes the value easy to follow. Other entries have none. */
 function Dot({ value }: { readonly value: string }) {
   return COLOURS.has(value) ? <i class={`dot of-${value}`} aria-hidden="true" /> : null;
 }

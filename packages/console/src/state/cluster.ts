@@ -1,6 +1,6 @@
 /**
- * What the page knows of the replicas. With an admin's token it hears all changes from `GET /v1/live`. With
- * another token it asks this replica for its own status now and then.
+ * The console's view of the cluster state. With an admin token it receives all changes from the `GET /v1/live` event
+ * stream. With any other token it periodically polls the current endpoint for its status.
  */
 import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
 import { computed, effect, signal } from '@preact/signals';
@@ -14,14 +14,17 @@ import { local, lookForLocal, processOf } from './local.js';
 import { begin, hasProblem, isAdmin } from './session.js';
 
 const RETRY_MS = 1_000;
-/** Between two replicas that the page asks, so that refusals do not make it ask without end. */
+/** The pause between connection attempts, so that rejections do not cause a busy loop. */
 const PAUSE_MS = 100;
 const POLL_MS = 2_000;
-/** A replica that has told nothing for this long is paused, or its machine is gone. It tells its state every second. */
+/**
+ * A replica that has reported nothing for this long is paused, or its machine is down. Replicas report their state
+ * every second.
+ */
 const SILENT_MS = 3_500;
-/** A change of leader takes less. */
+/** A normal leader election takes less time than this. */
 const ELECTION_MS = 1_500;
-/** Between two looks for a replica that hears a leader. */
+/** The pause between searches for a replica that has a leader. */
 const LED_MS = 3_000;
 const LOAD_KEPT = 60;
 
@@ -33,26 +36,26 @@ export interface Replica {
   readonly heardMs: number;
   /** The last event of the replica, even if it is silent now. */
   readonly last: ReplicaEvent;
-  /** The latest shares of a core that it used, for the small curve. */
+  /** The latest CPU usage samples, as fractions of one core, for the sparkline. */
   readonly cpu: readonly number[];
 }
 
 export const replicas = signal<ReadonlyMap<number, Replica>>(new Map());
-/** `lost`: no replica answers. */
+/** `lost`: no replica responds. */
 export const connection = signal<'opening' | 'open' | 'lost'>('opening');
 /** The replica that served the page; 0: not known yet. */
 export const servedBy = signal(0);
-/** The replica that the page asks now. */
+/** The id of the current endpoint: the replica that receives the page's requests. */
 export const askedId = signal(0);
 export const nowMs = signal(Date.now());
 
 /**
- * False until each member has told its state or is known to be silent. Before that the page cannot judge the
- * cluster.
+ * False until each member has reported its state or is known to be unresponsive. Until then the page cannot assess the
+ * cluster's health.
  */
 export const isKnown = signal(false);
 
-/** Is every replica that can be heard telling its steps? What happens before that is not seen. */
+/** True once every reachable replica is streaming its steps. Anything that happens earlier is not observed. */
 export const isListening = computed(
   () =>
     connection.value === 'open' &&
@@ -68,10 +71,10 @@ export const members = computed<readonly Member[]>(() => {
 /** The members that vote, witnesses among them. */
 export const voters = computed(() => members.value.filter(({ role }) => role !== 'learner'));
 
-/** The members that this page does not ask. */
+/** The members other than the current endpoint. */
 export const otherMembers = computed(() => members.value.filter(({ id }) => id !== askedId.value));
 
-/** The leader that most recently began, as its followers or it itself say. Null: nobody leads. */
+/** The most recent leadership, as reported by the leader itself or by its followers. Null if there is no leader. */
 export const leadership = computed<Leadership | null>(() => {
   const all = [...replicas.value.values()].filter(({ silent }) => !silent);
   const said = all.flatMap(({ last }) =>
@@ -103,18 +106,18 @@ effect(() => {
 
 let cutOffSinceMs = 0;
 effect(() => {
-  // A page that is opened now does not wait.
+  // A page that has just been opened does not wait for an election to finish.
   if (isCutOff.value) cutOffSinceMs = connection.peek() === 'opening' ? 0 : Date.now();
 });
 
-/** True if what the page reads may be old, because the replica that it asks reaches no majority. */
+/** True if reads may be stale because the current endpoint cannot reach a majority. */
 export const isOld = computed(() => isCutOff.value && nowMs.value - cutOffSinceMs >= ELECTION_MS);
 
 effect(() => {
   if (isOld.value) void goWhereItIsLed();
 });
 
-/** A replica that hears no leader may be cut off. While another one hears one, the page asks that. */
+/** A replica without a leader may be partitioned. If another replica has a leader, the page fails over to it. */
 async function goWhereItIsLed(): Promise<void> {
   while (isOld.peek()) {
     await sleep(RETRY_MS);
@@ -161,24 +164,24 @@ function hear(event: ReplicaEvent): void {
   isKnown.value ||= members.value.every(({ id }) => replicas.value.has(id));
 }
 
-/** Follows the cluster until `signal` fires, through whichever replica answers. */
+/** Follows the cluster state until `signal` is aborted, failing over to whichever replica responds. */
 export async function follow(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     const from = asked.peek();
     try {
       const status = await readStatus(true, signal);
       learn(status);
-      // Nobody had answered before.
+      // No replica had responded before, so start the session again.
       if (hasProblem()) await begin();
       if (status.local === true && isAdmin.value) void lookForLocal();
       if (isAdmin.value) await listen(signal);
       else await poll(signal);
       if (signal.aborted) return;
-      // The replica has ended the stream. Who answers there next may be another one.
+      // The replica closed the stream. The next server to respond at that address may be a different one.
       reach.value = 'silent';
     } catch (error) {
       if (signal.aborted) return;
-      // Tokens were turned on, or this one has ended.
+      // Authentication has been enabled, or this token is no longer valid.
       if (isRefusal(error, 401) || isRefusal(error, 403)) await begin();
       else if (asked.peek() === from) {
         if (reach.peek() === 'open') reach.value = 'silent';
@@ -189,7 +192,7 @@ export async function follow(signal: AbortSignal): Promise<void> {
   }
 }
 
-/** Asks another replica than the one that is silent. */
+/** Fails over from the unresponsive replica to another one. */
 async function goOn(): Promise<boolean> {
   const known = members.value.length === 0 ? (remembered()?.members ?? []) : members.value;
   const others = known.filter(({ id }) => id !== askedId.value);
@@ -199,12 +202,12 @@ async function goOn(): Promise<boolean> {
   return (await goOnWith(full, clusterId)) || (await goOnWith(witnesses, clusterId));
 }
 
-/** Lets the page ask this replica from now on. False: it does not answer, or is of another cluster. */
+/** Makes this replica the current endpoint. Returns false if it does not respond or belongs to another cluster. */
 export function turnTo(member: Member): Promise<boolean> {
   return goOnWith([member], ownCluster());
 }
 
-/** Shows what one replica knows until all have told their state. */
+/** Shows one replica's view of the cluster until all replicas have reported their own state. */
 function learn(status: Status): void {
   askedId.value = status.id;
   servedBy.value ||= asked.peek() === '' ? status.id : (remembered()?.servedBy ?? status.id);
@@ -245,7 +248,7 @@ async function poll(signal: AbortSignal): Promise<void> {
   }
 }
 
-/** What a replica knows about a member. */
+/** Derives the state of a member from one replica's status. */
 function seenFrom(status: Status, { id, address, role, connected }: Member): ReplicaEvent {
   const { leader } = status;
   if (id === status.id) return { id, silent: false, status, load: null };

@@ -1,4 +1,7 @@
-/** Which replica this page asks: whose it is, before any token is shown to it, and which others there are. */
+/**
+ * Endpoint verification and failover: checks which cluster a replica belongs to before sending it the token, and tracks
+ * the other replicas to fail over to.
+ */
 import { ApiError, askAt, callJson, reach, STATUS, token } from '../api/call.js';
 import type { Member, Status } from '../api/types.js';
 import { kept } from '../parts/kept.js';
@@ -8,7 +11,7 @@ const WAIT_MS = 3_500;
 /** The cluster of this page. Empty: it is not known yet. */
 let clusterId = '';
 /**
- * Does the cluster tell its name to those without a token? If so, a replica that does not tell it is of
+ * Whether the cluster reveals its id to unauthenticated clients. If so, a replica that does not reveal it belongs to
  * another cluster.
  */
 let isNamed = false;
@@ -18,8 +21,9 @@ export function ownCluster(): string {
 }
 
 /**
- * Asks without the token first. @param withToken ask again with it, if only that tells all
- * @throws ApiError also when another cluster has taken the address; nothing is sent there from then on
+ * Reads the status, at first without the token.
+ * @param withToken repeat the request with the token if the full status requires it
+ * @throws ApiError also when another cluster has taken over the address; nothing is sent there from then on
  */
 export async function readStatus(withToken: boolean, signal?: AbortSignal): Promise<Status> {
   const late = AbortSignal.timeout(WAIT_MS);
@@ -38,13 +42,14 @@ export async function readStatus(withToken: boolean, signal?: AbortSignal): Prom
   return status;
 }
 
-// Finds another replica to ask when the one that this page asks is silent.
+// Failover: finds another replica when the current endpoint is unresponsive.
 
 const OTHER_WAIT_MS = 2_000;
 
 /**
- * Lets the page ask the first of these replicas that answers and is of this cluster. False: there is none. Browsers
- * allow it because all members know the address of the page. @param isLed take only one that hears a leader
+ * Switches to the first of these replicas that responds and belongs to this cluster. Returns false if there is none.
+ * Browsers allow the cross-origin requests because all members recognize the page's origin.
+ * @param isLed accept only a replica that has a leader
  */
 export async function goOnWith(
   others: readonly Pick<Member, 'address'>[],
@@ -67,9 +72,9 @@ export async function goOnWith(
 }
 
 /**
- * Another program or cluster may have taken the address. So the token is sent only to a replica that knows
- * the name of the cluster, or has proved by TLS that the address is its own. @throws Error when it is another
- * cluster
+ * Another application or cluster may have taken over the address. So the token is sent only to a replica that reports
+ * this cluster's id, or has proved by TLS that it owns the address.
+ * @throws Error when it is another cluster
  */
 async function check(url: string, clusterId: string): Promise<Status> {
   const known = await ask(url, {});
@@ -88,7 +93,8 @@ async function ask(url: string, headers: Readonly<Record<string, string>>): Prom
   return response.json();
 }
 
-// The other replicas, for when this page is loaded again while its own is silent. Their addresses are no secret.
+// The member list is saved so that a reloaded page can fail over if its own replica is unresponsive. The addresses are
+// not secret.
 
 interface Remembered {
   readonly clusterId: string;

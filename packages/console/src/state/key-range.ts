@@ -1,9 +1,12 @@
-/** Rights to keys between two others, which are no prefix. Roles of etcd have them, also for single keys. Pure. */
+/**
+ * Key ranges, for permissions that cannot be expressed as a prefix. etcd roles have such permissions, including for
+ * single keys. Pure functions.
+ */
 import { type Bytes, shown } from '../api/bytes.js';
 
 export interface Span {
   readonly from: Bytes;
-  /** The first key after it. Empty: it has no end. */
+  /** The exclusive end of the range. Empty means unbounded. */
   readonly to: Bytes;
 }
 
@@ -26,7 +29,7 @@ export function rangeText(range: Span): string {
   return `keys from ${shown(range.from)}${range.to === '' ? ' on' : ` to before ${shown(range.to)}`}`;
 }
 
-/** All keys with this beginning. */
+/** The range of all keys with this prefix. */
 export function spanOf(prefix: Bytes): Span {
   const start = prefix.replace(/\xff+$/, '');
   const last = start.length - 1;
@@ -34,7 +37,10 @@ export function spanOf(prefix: Bytes): Span {
   return { from: prefix, to };
 }
 
-/** What is in one of `spans` and has this beginning, in order. Spans that meet are joined. */
+/**
+ * Intersects `spans` with the keys that have this prefix. The result is sorted, and adjacent or overlapping spans are
+ * merged.
+ */
 export function spansWithin(prefix: Bytes, spans: readonly Span[]): readonly Span[] {
   const all = spanOf(prefix);
   const joined: Span[] = [];
@@ -57,7 +63,7 @@ export function folderOf({ from, to }: Span): Bytes {
   return folder;
 }
 
-/** An empty end is after all keys. */
+/** An empty end sorts after all keys. */
 function isBefore(key: Bytes, end: Bytes): boolean {
   return end === '' || key < end;
 }

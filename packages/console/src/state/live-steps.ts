@@ -1,6 +1,6 @@
 /**
- * The steps of all replicas, on one clock, and none before its cause. Replicas tell their steps now and then, so
- * they are held back for a moment.
+ * Merges the steps of all replicas into one causally ordered stream on a common clock. Replicas report their steps in
+ * periodic batches, so steps are buffered briefly.
  */
 import { StepOrder } from '@kvd/replica/order';
 import { signal } from '@preact/signals';
@@ -12,13 +12,13 @@ const order = new StepOrder<Step>();
 const listeners = new Set<(steps: readonly Step[]) => void>();
 let timer = 0;
 
-/** Calls the listener with the steps as they can be shown. Returns what ends that. */
+/** Calls the listener with steps as they become ready to display. Returns a function that unsubscribes it. */
 export function onSteps(listener: (steps: readonly Step[]) => void): () => void {
   listeners.add(listener);
   return () => listeners.delete(listener);
 }
 
-/** The steps of elections from before the page listened, as they were last told. They may come twice. */
+/** The election steps from before the page connected, as last reported. They may be delivered twice. */
 export const pastElections = signal<readonly Step[]>([]);
 
 /** Adds steps that a replica has reported. */

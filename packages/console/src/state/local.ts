@@ -1,4 +1,4 @@
-/** Breaking replicas on purpose. Only a cluster that runs on this machine for trying offers it (`/v1/local`). */
+/** Fault injection. It is available only on a local test cluster (`/v1/local`). */
 import { signal } from '@preact/signals';
 import { call, callJson } from '../api/call.js';
 
@@ -13,13 +13,13 @@ export interface Local {
     readonly state: Process;
   }[];
   readonly drills: readonly { readonly name: string; readonly title: string }[];
-  /** Links that are cut for a while. */
+  /** Network links that are temporarily cut. */
   readonly cuts?: readonly { readonly between: readonly [number, number]; readonly endsInMs: number }[];
 }
 
 export type Fault = 'kill' | 'restart' | 'pause' | 'resume' | 'cut-off' | 'reconnect' | 'wipe';
 
-/** Null if this is no cluster for trying. */
+/** Null if this is not a local test cluster. */
 export const local = signal<Local | null>(null);
 
 /** The process of a replica; undefined: it is not known. */
@@ -31,7 +31,7 @@ export async function lookForLocal(): Promise<void> {
   try {
     local.value = await callJson<Local>('/v1/local');
   } catch {
-    // While its replica restarts, a local cluster is still a local one.
+    // Keep the previous value: the cluster is still local while its replica restarts.
   }
 }
 

@@ -1,9 +1,12 @@
-/** The place in the page: `#/data?at=a/b/&key=a/b/c`. The back button works, and places can be kept and sent. */
+/**
+ * Hash-based routing, as in `#/data?at=a/b/&key=a/b/c`. The back button works, and locations can be bookmarked and
+ * shared.
+ */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, encoded } from '../api/bytes.js';
 
 const hash = signal(location.hash);
-/** Has the reader gone anywhere since the page was loaded? */
+/** True once the user has navigated since the page was loaded. */
 export const hasMoved = signal(false);
 addEventListener('hashchange', () => {
   hasMoved.value = true;
@@ -50,7 +53,7 @@ export function go(view: string, query: Query): void {
   location.hash = hrefOf(view, query);
 }
 
-/** The field `was` of a place in Data, which shows it as it was at a revision. 0: as it is. */
+/** The query field `was` of the Data view, which selects a past revision. 0 means the current state. */
 export function wasOf(revision: number): string | undefined {
   return revision === 0 ? undefined : String(revision);
 }

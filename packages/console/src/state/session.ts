@@ -1,4 +1,4 @@
-/** The token that this page uses, and what it may see. */
+/** The login session: the token that this page uses, and its permissions. */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, bytesIn } from '../api/bytes.js';
 import { callJson, isCutOff, isRefusal, reach, sentenceOf, token } from '../api/call.js';
@@ -8,25 +8,25 @@ import { isIn, type KeyRange, type Span, spanOf, spansWithin } from './key-range
 
 export type Session =
   | { readonly phase: 'asking' }
-  /** `refusal`: why the last token was not taken; empty at first. */
+  /** `refusal` is the reason why the last token was rejected; initially empty. */
   | { readonly phase: 'token-needed'; readonly refusal: string }
-  /** `problem`: rights could not be read, as without a majority; empty otherwise. */
+  /** `problem` is the error if the permissions could not be read, for example without a quorum; otherwise empty. */
   | { readonly phase: 'in'; readonly auth: Auth; readonly problem: string };
 
 const PATIENCE_MS = 1_000;
 
 export const session = signal<Session>({ phase: 'asking' });
 
-/** What the replica said of the token; undefined until the page is in. */
+/** The token's permissions, as reported by the replica. Undefined until the page is logged in. */
 const rights = computed(() => (session.value.phase === 'in' ? session.value.auth : undefined));
 
-/** The name of the token in use. Undefined: the cluster has no tokens, or the page is not in. */
+/** The name of the token in use. Undefined if authentication is disabled or the page is not logged in. */
 export const tokenName = computed(() => (rights.value?.enabled ? (rights.value.name ?? '') : undefined));
 
-/** May this page see the replicas at work, members and tokens? */
+/** Whether this page may see live replica activity, members and tokens. */
 export const isAdmin = computed(() => rights.value?.enabled === false || rights.value?.admin === true);
 
-/** The prefixes at which Data begins: those that the token may read, or all keys. */
+/** The root prefixes of the Data view: those that the token may read, or all keys. */
 export const readable = computed<readonly Bytes[]>(() => {
   if (rights.value === undefined || isAdmin.value) return [''];
   const all = (rights.value.grants ?? []).map((grant) => bytesIn(grant, 'prefix'));
@@ -34,7 +34,7 @@ export const readable = computed<readonly Bytes[]>(() => {
   return [...new Set(widest)].sort();
 });
 
-/** The rights of the token that are no prefix. */
+/** The token's permissions on ranges that are not prefixes. */
 const ranges = computed(() => rangesIn(rights.value?.ranges));
 
 const writable = computed<readonly Span[]>(() => [
@@ -83,13 +83,15 @@ export function mayWriteIn(prefix: Bytes): boolean {
   return isAdmin.value || spansWithin(prefix, writable.value).length > 0;
 }
 
-/** Are the rights of this page not known yet? */
+/** True if this page's permissions could not be read yet. */
 export function hasProblem(): boolean {
   const now = session.peek();
   return now.phase === 'in' && now.problem !== '';
 }
 
-/** Asks the replica itself first: it answers at once, also without a majority. */
+/**
+ * Starts the session. It requests the replica's own status first, which is served immediately even without a quorum.
+ */
 export async function begin(): Promise<void> {
   if (session.peek().phase === 'asking') await findReplica();
   try {
@@ -99,7 +101,7 @@ export async function begin(): Promise<void> {
     const isStranger = auth.enabled && auth.name === undefined;
     session.value = isStranger ? tokenNeeded() : { phase: 'in', auth, problem: '' };
   } catch (error) {
-    // The token of somebody who is logging in must not go to another cluster.
+    // The token of a user who is logging in must not be sent to another cluster.
     if (reach.peek() === 'foreign' && session.peek().phase !== 'in') {
       session.value = { phase: 'token-needed', refusal: `${sentenceOf(error)}: load the page again` };
       return;
@@ -110,7 +112,10 @@ export async function begin(): Promise<void> {
   }
 }
 
-/** When the page is loaded again, its replica may be silent. Then it goes on with one that it knows from before. */
+/**
+ * When the page is reloaded, its replica may be unresponsive. The page then fails over to a replica from the saved
+ * member list.
+ */
 async function findReplica(): Promise<void> {
   const known = remembered();
   if (known === null) return;

@@ -1,4 +1,7 @@
-/** Messages of the services KV and Watch, and what all services share (mvccpb/kv.proto, etcdserverpb/rpc.proto). */
+/**
+ * The protobuf messages of etcd's KV and Watch services, and those that all services share (mvccpb/kv.proto,
+ * etcdserverpb/rpc.proto).
+ */
 import {
   bool,
   bytes,
@@ -26,7 +29,7 @@ export const ResponseHeader = define({
 
 const HEADER = { header: message(1, ResponseHeader) };
 
-/** Nearly every answer begins with the header. */
+/** Defines a response message. Nearly every response begins with the header. */
 export function response<F extends Fields>(fields: F): Defined<typeof HEADER & F> {
   return define({ ...HEADER, ...fields });
 }
@@ -130,7 +133,7 @@ export const ResponseOp = define({
   response_txn: message(4, () => TxnResponse),
 });
 
-/** Its type is said, because transactions contain transactions. */
+/** The type is declared explicitly because it is recursive: transactions can contain transactions. */
 export interface TxnRequest {
   readonly compare: readonly Compare[];
   readonly success: readonly RequestOp[];

@@ -1,6 +1,6 @@
 /**
- * Messages as JSON, as the gateway of etcd has them: names as in the .proto files, numbers of 64 bits as text, bytes
- * in base64, and no defaults. (Protocol Buffers, "ProtoJSON Format")
+ * Converts protobuf messages to and from the JSON form used by etcd's gRPC gateway: field names as in the .proto files,
+ * 64-bit integers as strings, bytes in base64, and default values omitted. (Protocol Buffers, "ProtoJSON Format")
  */
 import type { AnyMessage, Int64, NamedField } from './message.js';
 import { checkDepth, ProtoError } from './proto-reader.js';

@@ -1,20 +1,19 @@
 /**
- * Messages of Protocol Buffers as tables of fields. One table gives the type in TypeScript, the bytes and the JSON
- * (message-json.ts) of a message. Names are those of etcd's .proto files.
+ * A small Protocol Buffers codec, with messages defined as tables of fields. One table yields a message's TypeScript
+ * type, its binary encoding and its JSON form (message-json.ts). Names follow etcd's .proto files.
  *
- * A field that did not come has its default: 0, false, nothing in it, or null for a message. A default is not
- * written.
+ * An absent field has its default value: 0, false, empty, or null for a message. Default values are not encoded.
  */
 import { checkDepth, ProtoError, ProtoReader, WIRE } from './proto-reader.js';
 
 /**
- * Writes the bytes of Protocol Buffers from the end to the beginning. So the length of a message is known when it
- * is written before the message.
+ * The writer encodes Protocol Buffers back to front, so the length of a message is already known when its length prefix
+ * is written.
  */
 const START_BYTES = 1_024;
-/** A buffer up to this size is kept for later messages. */
+/** A buffer up to this size is reused for later messages. */
 const KEPT_BYTES = 64 * 1_024;
-/** The longest number of 64 bits. */
+/** The maximum length of a 64-bit varint. */
 const VARINT_BYTES_MAX = 10;
 
 class ProtoWriter {
@@ -27,7 +26,10 @@ class ProtoWriter {
     return this.#buffer.length - this.#start;
   }
 
-  /** Returns a copy of what was written, and begins anew. `headRoom` bytes before it are left to the caller. */
+  /**
+   * Returns a copy of what was written, and resets the writer. `headRoom` bytes at the front are reserved for the
+   * caller.
+   */
   take(headRoom = 0): Buffer {
     const taken = Buffer.allocUnsafe(headRoom + this.length);
     this.#buffer.copy(taken, headRoom, this.#start);
@@ -36,7 +38,7 @@ class ProtoWriter {
     return taken;
   }
 
-  /** Any whole number that is safe. */
+  /** Writes any safe integer. */
   varint(value: number): void {
     this.#makeRoom(VARINT_BYTES_MAX);
     if (value >= 0 && value < 0x80) {
@@ -56,7 +58,7 @@ class ProtoWriter {
     this.#buffer[at] = rest;
   }
 
-  /** A number of 64 bits. */
+  /** Writes a 64-bit integer. */
   int64(value: number | bigint): void {
     if (typeof value === 'number') this.varint(value);
     else this.#longVarint(BigInt.asUintN(64, value));
@@ -93,7 +95,7 @@ class ProtoWriter {
   }
 }
 
-/** A number of 64 bits; a bigint where it is beyond 2^53. */
+/** A 64-bit integer. Values beyond 2^53 are bigints. */
 export type Int64 = number | bigint;
 
 export type FieldKind = 'bytes' | 'string' | 'bool' | 'number' | 'int64' | 'enum' | 'packed' | 'message';
@@ -107,7 +109,7 @@ export interface Field<Read, Written = Read> {
   /** For an enum: its names by number. */
   readonly names: readonly string[];
   readonly fallback: Read;
-  /** Only for the types. */
+  /** Used only for type inference. */
   readonly written?: Written;
 }
 
@@ -149,19 +151,19 @@ const field = <Read, Written = Read>(
 export const bytes = (number: number): Field<Buffer, Uint8Array> => field(number, 'bytes', EMPTY);
 export const string = (number: number): Field<string> => field(number, 'string', '');
 export const bool = (number: number): Field<boolean> => field(number, 'bool', false);
-/** A whole number that is never large: a revision, a count, a time. */
+/** An integer that is never large, such as a revision, a count or a time. */
 export const whole = (number: number): Field<number> => field(number, 'number', 0);
 /** An id, which may have all 64 bits. */
 export const int64 = (number: number): Field<Int64> => field(number, 'int64', 0);
-/** An enum. `names` are its words, by number. */
+/** An enum. `names` lists the names of its values, indexed by number. */
 export const oneOf = (number: number, names: readonly string[]): Field<number> =>
   field(number, 'enum', 0, { names });
-/** A number of 32 bits. JSON has it as a number, like an enum without names. */
+/** A 32-bit integer. In JSON it is a number, like an enum without names. */
 export const short = (number: number): Field<number> => field(number, 'enum', 0);
-/** A list of numbers or enums, which is written as one field of bytes. */
+/** A packed repeated field of integers or enums, encoded as one length-delimited field. */
 export const manyOf = (number: number, names: readonly string[]): Field<readonly number[]> =>
   field(number, 'packed', NONE, { names });
-/** A function in the place of `of` is for types that contain each other. */
+/** `of` may be a function, for mutually recursive message types. */
 export const message = <Read, Written>(
   number: number,
   of: Message<Read, Written> | (() => Message<Read, Written>),
@@ -188,7 +190,7 @@ export class Message<Read, Written> {
   readonly fields: readonly NamedField[];
   readonly #byNumber: readonly (NamedField | undefined)[];
   readonly #defaults: Values;
-  /** Only for the types. */
+  /** Used only for type inference. */
   declare readonly read?: Read;
   declare readonly written?: Written;
 
@@ -204,7 +206,10 @@ export class Message<Read, Written> {
     );
   }
 
-  /** Decodes a message. Its bytes are views on `from`. @throws ProtoError */
+  /**
+   * Decodes a message. Its bytes fields are views into `from`, not copies.
+   * @throws ProtoError
+   */
   decode(from: Buffer): Read {
     return this.readFrom(new ProtoReader(from)) as Read;
   }
@@ -215,7 +220,7 @@ export class Message<Read, Written> {
     return WRITER.take(headRoom);
   }
 
-  /** The values of a message without any field. */
+  /** Returns a message with every field set to its default. */
   defaults(): Read {
     return { ...this.#defaults } as Read;
   }
@@ -286,7 +291,7 @@ function readValue(reader: ProtoReader, { kind, of }: NamedField, depth: number)
   }
 }
 
-/** `always`: writes a default value, too, as for an item of a list. */
+/** With `always`, a default value is written too, as required for an element of a repeated field. */
 function writeField(
   writer: ProtoWriter,
   { kind, number, of }: NamedField,

@@ -1,9 +1,9 @@
-/** Reads the bytes of Protocol Buffers. Lengths are checked before anything is read. */
+/** Decodes the Protocol Buffers wire format. Lengths are checked before anything is read. */
 
-/** The bytes are no message of the expected type. */
+/** Thrown when the bytes are not a valid message of the expected type. */
 export class ProtoError extends Error {}
 
-/** A transaction of etcd nests at most 128 others, with two messages for each. */
+/** An etcd transaction nests at most 128 others, and each level takes two messages. */
 const DEPTH_MAX = 300;
 
 /** Messages are read by recursion, so their depth is limited. @throws ProtoError */
@@ -11,7 +11,7 @@ export function checkDepth(depth: number): void {
   if (depth > DEPTH_MAX) throw new ProtoError(`messages are nested more than ${DEPTH_MAX} levels deep`);
 }
 
-/** Protobuf's wire types, which say how long a field is. */
+/** The protobuf wire types, which determine the length of a field. */
 export const WIRE = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const;
 
 /** Varints up to this length are safe integers. */
@@ -31,7 +31,7 @@ export class ProtoReader {
     return this.#at >= this.#end;
   }
 
-  /** A number of 64 bits, signed. Beyond 2^53 it is a bigint. */
+  /** Reads a signed 64-bit integer. Values beyond 2^53 are returned as bigints. */
   int64(): number | bigint {
     const bytes = this.#bytes;
     let value = 0;
@@ -50,14 +50,14 @@ export class ProtoReader {
     return this.#longInt64();
   }
 
-  /** Reads a number whose use needs no large values. Anything larger becomes the largest safe integer. */
+  /** Reads an integer that does not need the full 64-bit range. Larger values are clamped to the safe integer range. */
   number(): number {
     const value = this.int64();
     if (typeof value === 'number') return value;
     return value < 0n ? Math.max(Number(value), Number.MIN_SAFE_INTEGER) : Number.MAX_SAFE_INTEGER;
   }
 
-  /** A view on the next bytes, behind their length. */
+  /** Reads a length-delimited field and returns a view of its bytes. */
   view(): Buffer {
     const end = this.#endOf(this.number());
     const start = this.#at;
@@ -65,7 +65,7 @@ export class ProtoReader {
     return this.#bytes.subarray(start, this.#at);
   }
 
-  /** Reads a message within this one, with `read`. */
+  /** Reads an embedded message, using `read`. */
   within<T>(read: (reader: ProtoReader) => T): T {
     const end = this.#end;
     this.#end = this.#endOf(this.number());

@@ -1,16 +1,17 @@
 /**
- * Decides when a request that has arrived completely is answered. Each connection has a limit of requests at
- * once, and gets no answer while its client leaves others unread.
+ * The per-connection concurrency limiter. It decides when a fully received request is dispatched to its handler. Each
+ * connection has a limit on concurrent requests, and is subject to backpressure: nothing is dispatched while the client
+ * leaves earlier responses unread.
  */
 import type { Stream } from './stream.js';
 
-/** Calls that the client has given up count until their answer is known. */
+/** Calls that the client has canceled still count until their handler finishes. */
 const AT_ONCE_MAX = 256;
 
 export class Calls {
-  /** Has the client read most of what it got? */
+  /** Returns true if the client has read most of what was sent to it. */
   readonly #hasRoom: () => boolean;
-  /** The streams that wait, in the order of their turns. */
+  /** The streams waiting to be dispatched, in FIFO order. */
   readonly #waiting = new Set<Stream>();
   readonly #whenRoom: (() => void)[] = [];
   #underWay = 0;
@@ -33,9 +34,9 @@ export class Calls {
     this.#whenRoom.push(callback);
   }
 
-  /** To be called when a call has ended, or the client has read. */
+  /** Dispatches waiting streams. Call it when a call has finished or the client has read data. */
   goOn(): void {
-    // A call that is refused at once ends its stream, which leads here again.
+    // A call that is rejected immediately ends its stream, which reenters this method.
     if (this.#isGoingOn) return;
     this.#isGoingOn = true;
     for (const stream of this.#waiting) {
@@ -47,7 +48,7 @@ export class Calls {
     if (this.#whenRoom.length > 0 && this.#hasRoom()) this.#callBack();
   }
 
-  /** The connection is closed. */
+  /** Called when the connection has closed. */
   close(): void {
     this.#waiting.clear();
     this.#callBack();

@@ -1,9 +1,9 @@
 /**
- * The server's end of a connection by HTTP/2 (RFC 9113), on a plain socket. A call of gRPC costs a small part of what it
- * costs with node:http2, which makes several objects and turns of the event loop for each stream.
+ * The server side of an HTTP/2 connection (RFC 9113), implemented on a plain socket. A gRPC call costs a small fraction
+ * of what it costs with node:http2, which needs several objects and event loop iterations for each stream.
  *
- * What a client can make this end keep is bounded: requests by the room that it gets (inflow.ts), answers that it does
- * not read by leaving its further calls unanswered.
+ * The memory that a client can make the server hold is bounded: requests by flow control (inflow.ts), and unread
+ * responses by backpressure, which stops dispatching the client's further calls.
  */
 import type { Socket } from 'node:net';
 import { Calls } from './calls.js';
@@ -18,24 +18,24 @@ import { PATIENCE, Patience, type PatienceLimits } from './patience.js';
 import { Stream, type StreamMeans } from './stream.js';
 
 /**
- * Room for data on the connection. It is given back at once; otherwise the beginnings of many requests could use
- * it up.
+ * The connection-level receive window. It is replenished immediately; otherwise many partially received requests could
+ * exhaust it.
  */
 const CONNECTION_WINDOW = 16 * 1024 * 1024;
 const STREAMS_MAX = 10_000;
-/** The limit until the client has shown that it may ask. */
+/** The stream limit until the client has authenticated. */
 const STRANGER_STREAMS_MAX = 256;
 /**
- * While more than this waits in the socket, nothing is read. The first is for clients that may ask, the second
- * for all others.
+ * While more than this is buffered for writing in the socket, the server stops reading from it. The first limit is for
+ * authenticated clients, the second for all others.
  */
 const UNREAD_BYTES_MAX = 4 * 1024 * 1024;
 const STRANGER_UNREAD_BYTES_MAX = 16 * 1024;
-/** While more than this waits for the client to read, no further call is answered. */
+/** While more than this waits for the client to read it, no further calls are dispatched. */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024;
-/** Clients change the window of all streams a few times, as they learn how fast the network is. */
+/** Clients change the initial window of all streams a few times as they estimate the network's bandwidth. */
 const RESIZES_MAX = 1_000;
-/** How long a client that broke the protocol may take to read why. */
+/** How long a client that violated the protocol has to read the GOAWAY frame that says why. */
 const FAREWELL_MS = 1_000;
 
 const NOTHING = Buffer.alloc(0);
@@ -55,30 +55,30 @@ export class Http2Connection implements StreamMeans {
     onHeaders: (stream, isLast, block) => this.#onHeaders(stream, isLast, this.#hpack.read(block)),
     onFrame: (type, flags, stream, content) => this.#onFrame(type, flags, stream, content),
   });
-  /** Streams that began with the bytes that are being read. */
+  /** Streams opened by the chunk that is currently being read. */
   #begun: Stream[] = [];
-  /** Headers that were incomplete at the last look. */
+  /** The header block that was incomplete at the last periodic check. */
   #slowHeaders: object | null = null;
   readonly #inflow = new Inflow((stream, bytes) => this.write(numberFrame(FRAME.window, stream.id, bytes)));
   #sendWindow = STREAM_WINDOW;
   #streamWindow = STREAM_WINDOW;
   #resizes = 0;
-  /** Bytes that were received since the client was last given room. */
+  /** Bytes received since the last connection-level WINDOW_UPDATE. */
   #received = 0;
-  /** Streams with data for which the window of the connection has no room, in the order of their turns. */
+  /** Streams with data that is blocked by the connection's send window, in round-robin order. */
   readonly #heldUp = new Set<Stream>();
-  /** Bytes of all streams that wait for room. */
+  /** The total bytes, across all streams, that are waiting for a send window. */
   #waitingBytes = 0;
   readonly #calls = new Calls(() => this.hasRoom);
   frameBytesMax = FRAME_BYTES_MAX;
   #out: Buffer[] = [];
   #isClosing = false;
-  /** The client has broken the protocol. */
+  /** True once the client has violated the protocol. */
   #isBroken = false;
 
   #streamsMax = STRANGER_STREAMS_MAX;
   #unreadBytesMax = STRANGER_UNREAD_BYTES_MAX;
-  /** Bytes that were written to the socket: those of data frames, and all. */
+  /** Bytes written to the socket: the payload of DATA frames, and the total. */
   #dataBytes = 0;
   #sentBytes = 0;
   readonly #patience: readonly [Patience, Patience];
@@ -109,14 +109,15 @@ export class Http2Connection implements StreamMeans {
     return this.#socket.writableLength;
   }
 
-  /** The client may ask. */
+  /** Marks the client as authenticated, which raises its limits. */
   know(): void {
     this.#unreadBytesMax = UNREAD_BYTES_MAX;
     this.#streamsMax = STREAMS_MAX;
   }
 
   /**
-   * Ends the connection if the client reads nothing, or does not finish its headers. To be called now and then.
+   * Closes the connection if the client has stopped reading or does not finish its headers. Must be called
+   * periodically.
    */
   cutIfStuck(): void {
     const { openHeaders } = this.#frames;
@@ -129,7 +130,7 @@ export class Http2Connection implements StreamMeans {
       this.#socket.destroy();
   }
 
-  /** Takes no more streams, and ends once those that are open have ended. */
+  /** Graceful shutdown: accepts no new streams, and closes once the open ones have ended. */
   close(): void {
     if (this.#isClosing || this.#socket.destroyed) return;
     this.#isClosing = true;
@@ -137,7 +138,7 @@ export class Http2Connection implements StreamMeans {
     this.#endWhenDone();
   }
 
-  /** What is written in one turn leaves together. */
+  /** Writes made in the same tick are coalesced into one socket write. */
   write(bytes: Buffer): void {
     if (this.#out.length === 0) process.nextTick(() => this.#flush());
     this.#out.push(bytes);
@@ -172,7 +173,7 @@ export class Http2Connection implements StreamMeans {
   }
 
   ended(stream: Stream): void {
-    // The answer is complete, so the client need not send the rest of its request.
+    // The response is complete, so the client need not send the rest of its request.
     if (!stream.isRemoteEnded) this.#reset(stream.id, ERROR.none, false);
     this.#remove(stream);
   }
@@ -248,7 +249,7 @@ export class Http2Connection implements StreamMeans {
         if ((flags & FLAG.ack) === 0) this.write(frame(FRAME.ping, FLAG.ack, 0, content));
         return;
       default:
-      // Priorities, the end that the client announces, and frames that nobody knows.
+      // PRIORITY, GOAWAY and unknown frame types are ignored.
     }
   }
 
@@ -312,7 +313,10 @@ export class Http2Connection implements StreamMeans {
     if (isLast && !stream.isClosed) this.#endRemote(stream);
   }
 
-  /** Frames of a stream that has not begun break the protocol, unless this end already ignores new streams. */
+  /**
+   * A frame for a stream that has not been opened is a protocol error, unless the server is already ignoring new
+   * streams.
+   */
   #checkBegun(id: number): void {
     if (id % 2 === 0 || (id > this.#past.last && !this.#isClosing))
       throw new Http2Error(ERROR.protocol, 'a frame of a stream that has not begun');
@@ -323,7 +327,7 @@ export class Http2Connection implements StreamMeans {
   }
 
   #endRemote(stream: Stream): void {
-    // The client has sent more or less than it had announced.
+    // The client has sent more or less than its content-length announced.
     if ((stream.owedBytes ?? 0) !== 0) return this.#fail(stream, ERROR.protocol, true);
     stream.isRemoteEnded = true;
     this.#inflow.finish(stream);
@@ -341,7 +345,7 @@ export class Http2Connection implements StreamMeans {
     this.write(numberFrame(FRAME.reset, id, code));
   }
 
-  /** Gives the client room on the connection for the bytes that have arrived, not for each frame. */
+  /** Replenishes the connection's receive window for the bytes that have arrived, in batches instead of per frame. */
   #giveBack(bytes: number): void {
     this.#received += bytes;
     if (this.#received < CONNECTION_WINDOW / 4 || this.#inflow.isFull) return;
@@ -352,7 +356,7 @@ export class Http2Connection implements StreamMeans {
   #onSettings(flags: number, content: Buffer): void {
     if ((flags & FLAG.ack) !== 0) return;
     const settings = settingsIn(content);
-    // The acknowledgement goes before the data that the new window allows.
+    // The acknowledgment is sent before the data that the new window allows.
     this.write(SETTINGS_ACK);
     for (const [setting, value] of settings) {
       if (setting === SETTING.initialWindow) this.#resizeStreams(value);
@@ -391,7 +395,7 @@ export class Http2Connection implements StreamMeans {
     this.#calls.goOn();
   }
 
-  /** Streams take turns, so that a long answer does not hold up the short ones. */
+  /** Serves streams round-robin, so that a long response does not hold up short ones. */
   #flushStreams(): void {
     for (const stream of this.#heldUp) {
       if (this.#sendWindow === 0) break;

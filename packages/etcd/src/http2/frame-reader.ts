@@ -1,4 +1,4 @@
-/** Cuts what a client sends into frames, and puts the headers together that come in several of them. */
+/** Splits a client's byte stream into HTTP/2 frames, and reassembles header blocks that span CONTINUATION frames. */
 import { checkFrame, FRAME_BYTES_MAX, headersIn, WINDOW_MAX } from './frame-rules.js';
 import { ERROR, FLAG, FRAME, FRAME_HEADER_BYTES } from './frames.js';
 import { HEADER_BYTES_MAX, Http2Error } from './hpack.js';
@@ -7,7 +7,7 @@ const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n');
 const NOTHING = Buffer.alloc(0);
 
 export interface FrameHandler {
-  /** `block`: all headers of the frame, and of those that continue it. */
+  /** `block` is the complete header block: the HEADERS frame and its CONTINUATION frames. */
   onHeaders(stream: number, isLast: boolean, block: Buffer): void;
   /** Called for every other frame, once checkFrame() has accepted it. */
   onFrame(type: number, flags: number, stream: number, content: Buffer): void;
@@ -31,7 +31,7 @@ export class FrameReader {
     this.#handler = handler;
   }
 
-  /** Headers that have begun and not ended; null: there are none. */
+  /** The header block that has been started but not finished, or null. */
   get openHeaders(): object | null {
     return this.#open;
   }
@@ -91,7 +91,7 @@ export class FrameReader {
     const open = this.#open;
     if (open === null) throw new Http2Error(ERROR.protocol, 'headers go on that did not begin');
     open.parts.push(Buffer.from(content));
-    // Empty frames count with their header. Otherwise there could be endless ones.
+    // Count the frame header too. Otherwise a client could send empty frames forever.
     open.bytes += content.length + FRAME_HEADER_BYTES;
     if (open.bytes > HEADER_BYTES_MAX)
       throw new Http2Error(ERROR.enhanceYourCalm, 'the headers are too long');

@@ -1,9 +1,11 @@
-/** What every frame of a client must be like, whatever state its stream is in (RFC 9113, 6). */
+/**
+ * Validation rules that apply to every HTTP/2 frame from a client, regardless of the state of its stream (RFC 9113, 6).
+ */
 import { ERROR, FLAG, FRAME, SETTING } from './frames.js';
 import { Http2Error } from './hpack.js';
 
 export const WINDOW_MAX = 2 ** 31 - 1;
-/** The largest frame that both ends accept at first. */
+/** The initial maximum frame size of both endpoints. */
 export const FRAME_BYTES_MAX = 16_384;
 const FRAME_BYTES_LIMIT = 2 ** 24 - 1;
 const PRIORITY_BYTES = 5;
@@ -20,7 +22,7 @@ const SIZES: ReadonlyMap<number, number> = new Map([
 
 /** @throws Http2Error */
 export function checkFrame(type: number, flags: number, stream: number, content: Buffer): void {
-  // Frames that nobody knows are ignored.
+  // Unknown frame types are ignored.
   if (type > FRAME.continuation) return;
   if (type === FRAME.push) throw new Http2Error(ERROR.protocol, 'clients push nothing');
   if ((stream === 0) !== OF_CONNECTION.has(type) && !OF_BOTH.has(type))
@@ -40,7 +42,7 @@ export function headersIn(flags: number, stream: number, content: Buffer): Buffe
   return whole.subarray(PRIORITY_BYTES);
 }
 
-/** Priorities are not used here, but must make sense. */
+/** Priorities are not used, but must be valid. */
 function checkPriority(stream: number, content: Buffer): void {
   if ((content.readUInt32BE() & WINDOW_MAX) === stream)
     throw new Http2Error(ERROR.protocol, 'a stream depends on itself');

@@ -1,4 +1,4 @@
-/** The frames of HTTP/2 (RFC 9113, 6), as far as a server of gRPC needs them. */
+/** Constants and encoders for HTTP/2 frames (RFC 9113, 6), limited to what a gRPC server needs. */
 
 export const FRAME = {
   data: 0,
@@ -28,10 +28,10 @@ export const ERROR = {
 export const SETTING = { push: 2, maxStreams: 3, initialWindow: 4, maxFrame: 5, maxHeaders: 6 } as const;
 
 export const FRAME_HEADER_BYTES = 9;
-/** The room with which every stream begins, and the connection (RFC 9113, 6.9.2). */
+/** The initial flow-control window of every stream and of the connection (RFC 9113, 6.9.2). */
 export const STREAM_WINDOW = 65_535;
 
-/** A frame with this content. */
+/** Builds a frame with this payload. */
 export function frame(type: number, flags: number, stream: number, content: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + content.length);
   writeHeader(bytes, 0, content.length, type, flags, stream);
@@ -64,7 +64,7 @@ export function settingsFrame(settings: readonly (readonly [number, number])[]):
   return frame(FRAME.settings, 0, 0, content);
 }
 
-/** A frame whose content is one number. */
+/** Builds a frame whose payload is one 32-bit integer. */
 export function numberFrame(type: number, stream: number, value: number): Buffer {
   const content = Buffer.alloc(4);
   content.writeUInt32BE(value);

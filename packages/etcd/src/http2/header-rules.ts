@@ -1,10 +1,10 @@
 /** Collects the headers of a request, and finds out whether they are well formed (RFC 9113, 8.2 and 8.3). */
 import { STATIC_TABLE } from './hpack-tables.js';
 
-/** What each header takes besides its text. */
+/** The size overhead of each header, in addition to its name and value. */
 const ENTRY_BYTES = 32;
 const REQUEST = new Set([':method', ':scheme', ':path', ':authority', ':protocol']);
-/** Headers of an HTTP/1.1 connection, which HTTP/2 forbids. */
+/** Connection-specific headers of HTTP/1.1, which HTTP/2 forbids. */
 const OF_CONNECTION = new Set([
   'connection',
   'keep-alive',
@@ -12,11 +12,11 @@ const OF_CONNECTION = new Set([
   'transfer-encoding',
   'upgrade',
 ]);
-/** Names that need no closer look. */
+/** Names that are known to be valid and need no further check. */
 const PLAIN = new Set(
   STATIC_TABLE.map(([name]) => name).filter((name) => !name.startsWith(':') && !OF_CONNECTION.has(name)),
 );
-/** Capitals, blanks, control characters, and what is not ASCII. */
+/** Matches uppercase letters, spaces, control characters and non-ASCII characters. */
 const BAD_NAME = /[^!-9;-@[-~]/;
 const BAD_VALUE = /[\0\r\n]/;
 

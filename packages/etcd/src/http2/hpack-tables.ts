@@ -1,6 +1,6 @@
 /**
- * The tables of HPACK (RFC 7541): the headers that every connection knows (appendix A), and the Huffman code of
- * text (appendix B). Codes are sorted by length, then by byte. So the lengths are enough to find all codes.
+ * The tables of HPACK (RFC 7541): the static header table (appendix A) and the Huffman code (appendix B). The code is
+ * canonical, sorted by length and then by byte, so the lengths are enough to reconstruct all codes.
  */
 export const STATIC_TABLE: readonly (readonly [string, string])[] = [
   [':authority', ''],
@@ -66,7 +66,7 @@ export const STATIC_TABLE: readonly (readonly [string, string])[] = [
   ['www-authenticate', ''],
 ];
 
-/** The length of the code of each byte, from 5 bits (A) on. */
+/** The code length of each byte, as a letter: A is 5 bits, B is 6, and so on. */
 export const CODE_LENGTHS =
   'ISXXXXXXXTZXXZXXXXXXXXZXXXXXXXXXBFFHIBDGFFDGDBBBAAABBBBBBBCDKBHFIBCCCCCCCCCCCCCCCCCCCCCCDC' +
   'DIOIJBKABABABBBACCBBBABCBAABCCCCCKGJIXPRPPRRRSRSSSSSTSTTRSTSSSSQRSRSSTRQPRRSSQSRRTQRSSQQRQ' +

@@ -1,9 +1,9 @@
-/** Reads and writes the headers of HTTP/2 (RFC 7541). Writes them without a table. */
+/** HPACK header compression for HTTP/2 (RFC 7541): a decoder, and an encoder that uses no table. */
 import { ERROR } from './frames.js';
 import { HeaderFields } from './header-rules.js';
 import { CODE_LENGTHS, STATIC_TABLE } from './hpack-tables.js';
 
-/** The client broke the protocol, so the connection ends. */
+/** A connection error: the client violated the protocol, so the connection is closed. */
 export class Http2Error extends Error {
   constructor(
     readonly code: number,
@@ -16,11 +16,11 @@ export class Http2Error extends Error {
 const COMPRESSION_ERROR = 9;
 /** Limit for the headers of one request. */
 export const HEADER_BYTES_MAX = 64 * 1024;
-/** Size of the table that a client may keep here. It is the default, and this end never offers more. */
+/** The maximum size of the dynamic table. It is the protocol default, and the server never advertises more. */
 const TABLE_BYTES_MAX = 4_096;
-/** What RFC 7541 (4.1) adds to each entry. */
+/** The size overhead of each entry, according to RFC 7541 (4.1). */
 const ENTRY_BYTES = 32;
-/** The number of header blocks that are remembered, and their largest size. */
+/** The maximum number of cached header blocks, and the maximum size of each. */
 const KNOWN_MAX = 16;
 const KNOWN_BYTES_MAX = 512;
 const FIRST_LENGTH = 5;
@@ -34,16 +34,19 @@ function refuse(message: string): never {
 }
 
 export class HpackReader {
-  /** The newest first. */
+  /** The dynamic table, newest entry first. */
   #entries: Entry[] = [];
   #bytes = 0;
   #bytesMax = TABLE_BYTES_MAX;
-  /** Blocks that were read since the last change of the table. Clients send the same ones again and again. */
+  /** A cache of the blocks decoded since the dynamic table last changed. Clients send the same blocks repeatedly. */
   readonly #known = new Map<string, HeaderFields>();
   #block: Buffer = Buffer.alloc(0);
   #at = 0;
 
-  /** Reads a whole block. Of several headers with one name the last one counts. @throws Http2Error */
+  /**
+   * Decodes a complete header block. If several headers have the same name, the last one wins.
+   * @throws Http2Error
+   */
   read(block: Buffer): HeaderFields {
     const text = block.toString('latin1');
     const known = this.#known.get(text);

@@ -1,25 +1,26 @@
 /**
- * Limits how much a client may send before its requests are answered (RFC 9113, 5.2).
+ * Inbound flow control: limits how much a client may send before its requests are answered (RFC 9113, 5.2).
  *
- * Each stream has a small window. A longer message gets room for all of it when its turn comes, a few messages at a
- * time. So these can always be finished, and little is kept of all others. If all streams shared the window of the
- * connection, the beginnings of many long messages could fill it, and none would ever end.
+ * Each stream starts with a small window. A longer message is granted a window for its full size, in FIFO order and
+ * only a few messages at a time. These can therefore always complete, and little is buffered for all others. If all
+ * streams simply shared the connection window, many partially received long messages could fill it and none would ever
+ * complete.
  */
 import { ERROR, STREAM_WINDOW } from './frames.js';
 import { Http2Error } from './hpack.js';
 import type { Stream } from './stream.js';
 
-/** Room for a long message: the largest request fits, and a quarter remains. */
+/** The window for a long message: the largest request fits, with a quarter to spare. */
 const LONG_WINDOW = 2 * 1024 * 1024;
 const LONG_MAX = 8;
-/** The most bytes of unanswered requests together. From half of it on, the client has to wait. */
+/** The maximum total bytes buffered for unanswered requests. Backpressure starts at half of this. */
 const HELD_BYTES_MAX = 128 * 1024 * 1024;
 
 export class Inflow {
   readonly #giveRoom: (stream: Stream, bytes: number) => void;
-  /** Streams with room for a long message. */
+  /** Streams that have been granted the large window. */
   readonly #long = new Set<Stream>();
-  /** Streams whose message is too long for their window, in the order of their turns. */
+  /** Streams whose message is too long for their window, in FIFO order. */
   readonly #waiting = new Set<Stream>();
   #heldBytes = 0;
   /** Bytes held for requests that have arrived completely. They are answered whatever the client sends next. */
@@ -29,20 +30,23 @@ export class Inflow {
     this.#giveRoom = giveRoom;
   }
 
-  /** While this is true, the client gets no room on the connection. */
+  /** While this is true, the connection window is not replenished. */
   get isFull(): boolean {
     return this.#completeBytes > HELD_BYTES_MAX / 2;
   }
 
-  /** Counts bytes that came on a stream. @throws Http2Error the client had no room for them */
+  /**
+   * Accounts for bytes received on a stream.
+   * @throws Http2Error if the client exceeded the stream's window
+   */
   receive(stream: Stream, bytes: number): void {
     stream.room -= bytes;
     if (stream.room < 0) throw new Http2Error(ERROR.flowControl, 'the client sent more than it may');
   }
 
   /**
-   * Notes how much of what came on a stream is still kept, and gives the client room for more unless that was the end.
-   * False: all streams together keep too much.
+   * Records how many of a stream's received bytes are still buffered, and replenishes its window unless the request has
+   * ended. Returns false if all streams together buffer too much.
    */
   hold(stream: Stream, bytes: number, isLast: boolean): boolean {
     this.#heldBytes += bytes - stream.held;
@@ -64,7 +68,7 @@ export class Inflow {
     if (this.#long.delete(stream)) this.#admit();
   }
 
-  /** The stream is over. */
+  /** Called when the stream has closed. */
   release(stream: Stream): void {
     this.#heldBytes -= stream.held;
     if (stream.isRemoteEnded) this.#completeBytes -= stream.held;

@@ -1,13 +1,13 @@
 /**
- * Knows whether a client may still send on a stream that is over (RFC 9113, 5.1).
+ * Tracks closed streams, to determine whether a client may still send frames on one (RFC 9113, 5.1).
  *
- * It may if this end closed the stream first, because the client may not have heard of that yet. Otherwise it broke the
- * protocol.
+ * It may if the server closed the stream first, because the client may not have received the reset yet. Otherwise such
+ * a frame is a protocol error.
  */
 
 /**
- * The most entries for streams that this end gave up, and for numbers that were skipped. The oldest are
- * forgotten.
+ * The maximum number of entries for streams that the server reset, and for ranges of skipped stream ids. The oldest are
+ * evicted.
  */
 const GIVEN_UP_MAX = 10_000;
 const SKIPPED_MAX = 100;
@@ -30,7 +30,7 @@ export class PastStreams {
     this.#last = stream;
   }
 
-  /** Called when this end is done with a stream before the client. */
+  /** Called when the server closes a stream before the client has finished sending. */
   giveUp(stream: number): void {
     this.#givenUp.add(stream);
     if (this.#givenUp.size <= GIVEN_UP_MAX) return;
@@ -41,14 +41,14 @@ export class PastStreams {
   }
 
   /**
-   * True for a stream that was given up here, on which the client may have sent more before it knew. `isLast`:
-   * nothing comes after this.
+   * True for a stream that the server reset, on which the client may have sent more frames before receiving the reset.
+   * `isLast` means that no further frames follow.
    */
   isGivenUp(stream: number, isLast: boolean): boolean {
     return isLast ? this.#givenUp.delete(stream) : this.#givenUp.has(stream);
   }
 
-  /** True if the client began later streams first. Then it can never begin this one. */
+  /** True if the client opened streams with higher ids first, so it can never open this one. */
   isSkipped(stream: number): boolean {
     return this.#skipped.some(([before, after]) => before < stream && stream < after);
   }

@@ -1,9 +1,12 @@
-/** Tells when a client has read next to nothing for a long time, though much waits for it. */
+/**
+ * The slow-reader detector: detects a client that has read almost nothing for a long time although much data is waiting
+ * for it.
+ */
 
 export interface PatienceLimits {
-  /** While less than this waits, the client may take any time. */
+  /** While less than this is waiting, the client has no time limit. */
   readonly waitingBytes: number;
-  /** Bytes that it has to read within `ms`. */
+  /** The number of bytes that the client must read within `ms`. */
   readonly readBytes: number;
   readonly ms: number;
 }
@@ -19,7 +22,10 @@ export class Patience {
     this.#limits = limits;
   }
 
-  /** To be called now and then. `readBytes`: what the client has read since it connected. */
+  /**
+   * Returns true if the client has been too slow. Must be called periodically. `readBytes` is the total that the client
+   * has read since it connected.
+   */
   isOver(waitingBytes: number, readBytes: number): boolean {
     const nowMs = performance.now();
     const hasRead = readBytes - this.#readBytes >= this.#limits.readBytes;

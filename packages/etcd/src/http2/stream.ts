@@ -1,44 +1,47 @@
-/** One stream of a connection. Passes on what comes, and holds what is sent until the windows have room. */
+/**
+ * One HTTP/2 stream. It passes incoming data to its handler, and buffers outgoing data until the flow-control windows
+ * allow sending it.
+ */
 import { FLAG, FRAME, frame, FRAME_HEADER_BYTES, STREAM_WINDOW, writeHeader } from './frames.js';
 
-/** Takes what the client sends. */
+/** Receives what the client sends on a stream. */
 export interface StreamHandler {
   /**
-   * Takes data of the stream. Returns how many bytes are still kept, of these and earlier ones. `isLast`: nothing
-   * more will come.
+   * Receives data of the stream. Returns how many bytes the handler still buffers, of this data and earlier data.
+   * `isLast` means that no more will come.
    */
   onData(bytes: Buffer, isLast: boolean): number;
   /**
-   * Called when the client sends nothing more. The promise ends when the answer is known, whether the client
-   * waits for it or not.
+   * Called when the client has finished sending. The promise resolves when the response is ready, whether or not the
+   * client is still waiting for it.
    */
   onEnd(): Promise<void> | undefined;
   /**
-   * Called when the client has begun the stream and takes its time with the rest. Most requests come in one
-   * piece.
+   * Called when the client has opened the stream but the rest of the request did not arrive with it. Most requests
+   * arrive in one piece.
    */
   onPause?(): void;
   /** Called when the stream is over, whichever end closed it. */
   onClosed?(): void;
 }
 
-/** What a stream needs of its connection. */
+/** The interface that a stream needs from its connection. */
 export interface StreamMeans {
   write(bytes: Buffer): void;
-  /** Bytes that the client still accepts on the connection. */
+  /** The connection's send window, in bytes. */
   readonly window: number;
-  /** Takes up to this many bytes of it. */
+  /** Consumes up to this many bytes of the send window. */
   takeWindow(bytes: number): number;
   readonly frameBytesMax: number;
-  /** Has the client read most of what it got on the connection? */
+  /** True if the client has read most of what was sent on the connection. */
   readonly hasRoom: boolean;
-  /** Calls back once the client has read most of it, or the connection is closed. */
+  /** Calls back once the client has read most of what was sent, or the connection is closed. */
   whenRoom(callback: () => void): void;
-  /** Notes how many bytes that came on the stream are still kept. */
+  /** Records how many of the bytes received on the stream are still buffered. */
   keep(stream: Stream, bytes: number): void;
-  /** Lets the stream go on when there is room on the connection. */
+  /** Marks the stream as blocked, so that it resumes when the connection's send window opens. */
   holdUp(stream: Stream): void;
-  /** Notes how much more data waits for room; negative: how much less. */
+  /** Adjusts the count of bytes waiting for a send window. A negative value reduces it. */
   noteWaiting(bytes: number): void;
   /** Bytes that the socket has not sent yet. */
   readonly bufferedBytes: number;
@@ -47,20 +50,20 @@ export interface StreamMeans {
 }
 
 const NOTHING = Buffer.alloc(0);
-/** Memory that a piece of data takes besides its bytes. */
+/** The memory overhead of a buffered chunk, in addition to its bytes. */
 const PIECE_BYTES = 128;
-/** With more than this unread on a stream, its client has to read first. */
+/** The backpressure threshold: with more than this unread on a stream, the client has to read first. */
 const UNREAD_BYTES_MAX = 1024 * 1024;
 
 export class Stream {
   handler: StreamHandler | null = null;
   isRemoteEnded = false;
   isClosed = false;
-  /** Bytes that the client still accepts. This may be below 0 (RFC 9113, 6.9.2). */
+  /** The stream's send window, in bytes. It may be negative (RFC 9113, 6.9.2). */
   window: number;
-  /** Bytes that have to come, if the client has announced their number. */
+  /** The bytes still expected, if the client announced a content length. */
   owedBytes: number | null = null;
-  /** Bytes that the client may still send, and bytes that are kept of what it sent (inflow.ts). */
+  /** The stream's receive window, and the received bytes that are still buffered (inflow.ts). */
   room = STREAM_WINDOW;
   held = 0;
   #waiting: Buffer[] = [];
@@ -91,23 +94,23 @@ export class Stream {
     this.#means.whenRoom(callback);
   }
 
-  /** Has the client read most of what it got, on the stream and on the connection? */
+  /** True if the client has read most of what was sent, both on this stream and on the connection. */
   get isRead(): boolean {
     return this.#waitingBytes <= UNREAD_BYTES_MAX && this.#means.hasRoom;
   }
 
-  /** Calls back once the client has read most of it. There is one callback at a time. */
+  /** Calls back once the client has read most of what was sent. Only one callback can be registered at a time. */
   whenRead(callback: () => void): void {
     this.#onRead = callback;
     this.#tellRead();
   }
 
-  /** Says between two calls of onData() how many bytes are still kept. */
+  /** Updates the count of buffered bytes between two calls of `onData()`. */
   keep(bytes: number): void {
     if (!this.isClosed && !this.isRemoteEnded) this.#means.keep(this, bytes);
   }
 
-  /** Returns how to take the callback back. */
+  /** Registers a callback for when the stream closes. Returns a function that unregisters it. */
   whenClosed(callback: () => void): () => void {
     if (this.isClosed) callback();
     else this.#onClosed.add(callback);
@@ -121,7 +124,7 @@ export class Stream {
     if (isLast) this.#means.ended(this);
   }
 
-  /** Sends headers, a message and trailers, all in one piece if there is room. */
+  /** Sends headers, a message and trailers, in a single write if the windows and the frame size allow it. */
   sendAll(headers: Buffer, message: Buffer, trailers: Buffer): void {
     if (this.isClosed) return;
     const { length } = message;

@@ -1,8 +1,8 @@
 /**
- * Conditions of transactions, as etcd has them and as kvd has them.
+ * Translates the conditions (compares) of etcd transactions into kvd's, and evaluates them.
  *
- * etcd's revisions are one higher than kvd's, but 0 stands for an absent key in both. So a few conditions always
- * hold, or never.
+ * etcd's revisions are one higher than kvd's, but 0 stands for an absent key in both. So a few conditions are always
+ * true or always false.
  */
 import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kvd/protocol';
 import type { Int64 } from '../codec/message.js';
@@ -27,7 +27,7 @@ export function guardsOf(compares: readonly Compare[]): Guards {
   };
 }
 
-/** Does the condition hold for `entries`, which are all of its range? */
+/** Evaluates the condition for `entries`, which must be all entries in its range. */
 export function holdsFor(compare: Compare, entries: readonly Entry[]): boolean {
   // The value of an absent key cannot be compared with anything.
   if (entries.length === 0) return compare.target !== TARGET.value && holdsForNumber(compare, 0);
@@ -95,7 +95,7 @@ function keyGuards(compare: Compare): KvdCompare[] {
   return [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
-/** A range without keys counts as one absent key in etcd. In kvd every condition holds for it. */
+/** etcd treats an empty range as one absent key, whereas in kvd every condition holds for it. */
 function rangeGuards(compare: Compare): RangeCompare[] {
   const range = rangeOf(compare);
   const comparison = RESULT[compare.result] ?? '=';

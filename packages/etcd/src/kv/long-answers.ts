@@ -1,6 +1,6 @@
 /**
- * Limits the memory for answers of more than one page: only a few are put together at a time, and none for a
- * client that leaves earlier answers unread.
+ * A concurrency limiter that bounds the memory used by multi-page responses: only a few are assembled at a time, and
+ * none for a client that leaves earlier responses unread.
  */
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
@@ -10,7 +10,10 @@ const AT_ONCE_MAX = 4;
 const waiting: (() => void)[] = [];
 let underWay = 0;
 
-/** Makes the rest of an answer when its turn has come. @throws StatusError when the client has hung up by then */
+/**
+ * Waits for a permit, then assembles the rest of a response.
+ * @throws StatusError if the client has disconnected by then
+ */
 export async function inTurn<Answer>(caller: Caller, make: () => Promise<Answer>): Promise<Answer> {
   for (;;) {
     await turn();
@@ -18,7 +21,7 @@ export async function inTurn<Answer>(caller: Caller, make: () => Promise<Answer>
       if (caller.isGone()) throw status('canceled');
       if (caller.hasRoom()) return await make();
     } finally {
-      // The answer is written, and counts as unread, before the next one begins.
+      // Release later, so that this response is written and counts as unread before the next one starts.
       setImmediate(next);
     }
     await new Promise<void>((resolve) => caller.whenRoom(resolve));

@@ -1,9 +1,10 @@
 /**
- * Answers the call RangeStream: the response of Range, in chunks. Every chunk has the next keys, and only the last one
- * has the header, `more` and `count`.
+ * Implements the RangeStream RPC: the response of Range, in chunks. Every chunk has the next keys, and only the last
+ * one has the header, `more` and `count`.
  *
- * The first page fixes the revision, and all others are read at it. A page is read only when the server asks for the next
- * chunk, so a slow client costs a bounded amount of memory. If the revision is compacted meanwhile, the stream fails.
+ * The first page fixes the revision, and all others are read at that revision. A page is read only when the server
+ * pulls the next chunk, so a slow client costs a bounded amount of memory. If the revision is compacted in the
+ * meantime, the stream fails.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, rangeOfKey } from '@kvd/protocol';
 import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
@@ -33,7 +34,10 @@ export async function* rangeStream(caller: Caller, request: RangeRequest): Async
   yield* isPaged ? streamPages(caller, request) : split(await range(caller, request));
 }
 
-/** Refuses what etcd refuses, with its words. Clients then fall back to Range. @throws StatusError */
+/**
+ * Rejects the requests that etcd rejects, with the same messages. Clients then fall back to Range.
+ * @throws StatusError
+ */
 function checkRangeStream(request: RangeRequest): void {
   checkRange(request);
   const { sort_order: order, sort_target: target } = request;
@@ -69,7 +73,7 @@ async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerat
   yield { header, kvs: page.entries.map((entry) => keyValue(entry)), more: total > count, count: total };
 }
 
-/** Cuts a complete response into chunks of about one page. */
+/** Splits a complete response into chunks of about one page. */
 function* split({ kvs: all, ...summary }: Chunk): Generator<Chunk> {
   let kvs: NonNullable<Chunk['kvs']>[number][] = [];
   let bytes = 0;

@@ -1,4 +1,4 @@
-/** Answers the call Range: which entries, in which order, and how many there are in all. */
+/** Implements the Range RPC: selects, filters and sorts the entries, and counts the total. */
 import type { Consistency, Entry, Revision } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import type { KeyValue, RangeRequest, RangeResponse, ResponseHeader } from '../codec/kv-messages.js';
@@ -28,10 +28,11 @@ export async function range(caller: Caller, request: RangeRequest): Promise<Draf
 }
 
 /**
- * Runs a read at the revision and with the consistency that the request asks for, and makes its header.
+ * Runs a read at the requested revision and consistency, and builds its response header.
  *
- * The keys of a past revision never change, but the rest of the answer does: the header names the present revision, and
- * the revision may be compacted or the permission revoked. So that read is linearizable, too, unless it is serializable.
+ * The keys at a past revision never change, but the rest of the response does: the header carries the current revision,
+ * and the revision may have been compacted or the permission revoked. So such a read is linearizable too, unless the
+ * request is serializable.
  */
 export async function readAsRequested<Result extends { readonly revision: Revision }>(
   caller: Caller,
@@ -50,7 +51,7 @@ export async function readAsRequested<Result extends { readonly revision: Revisi
   return { found, header: caller.headers.at(Math.max(present, found.revision)) };
 }
 
-/** Reads what the request asks for, after the revision `at`; null: now. */
+/** Reads the requested entries as of revision `at`, or the current state if it is null. */
 export async function findRange(
   caller: Caller,
   request: RangeRequest,
@@ -65,7 +66,7 @@ export async function findRange(
       revision,
     };
   }
-  // kvd reads in the order of keys only.
+  // kvd can read only in key order.
   const readsAll = request.sort_target !== TARGET.key || hasFilters(request);
   const found = await readRange(
     caller,

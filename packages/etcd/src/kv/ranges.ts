@@ -1,4 +1,4 @@
-/** Ranges of keys as etcd's clients give them, and as kvd takes them. */
+/** Converts key ranges from etcd's representation to kvd's, and provides operations on them. */
 import { KEY_BYTES_MAX, rangeOfKey } from '@kvd/protocol';
 import { status } from '../services/status.js';
 
@@ -12,7 +12,7 @@ export const NO_BYTES = Buffer.alloc(0);
 /** Every token may read it. */
 export const SMALLEST_KEY = Buffer.alloc(1);
 
-/** A request is about one key unless it has an end. An end of one zero byte means no upper bound. */
+/** A request addresses a single key unless it has a range end. An end of one zero byte means no upper bound. */
 export function isOneKey({ range_end: end }: { readonly range_end: Uint8Array }): boolean {
   return end.length === 0;
 }

@@ -1,6 +1,6 @@
 /**
- * Reads the state through the replica: now, or as it was after a revision. Pages are put together, since etcd
- * answers in one message.
+ * Reads keys through the replica, at the current or a past revision. Pages are concatenated, because etcd responds with
+ * a single message.
  */
 import {
   type CommandResult,
@@ -21,15 +21,15 @@ import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
 
 export interface Found {
   readonly entries: readonly Entry[];
-  /** How many keys the range has, whatever the limit. */
+  /** The number of keys in the range, regardless of the limit. */
   readonly count: number;
   /** The revision that was read. */
   readonly revision: Revision;
 }
 
-/** `limit` 0, as without one: all. */
+/** A `limit` of 0, or none, means all keys. */
 type RangeQuery = KeyRange & Partial<Pick<ScanRequest, 'limit' | 'keysOnly' | 'countOnly' | 'reverse'>>;
-/** Requests without their time-out, which is the caller's. */
+/** A request without its timeout, which is taken from the caller. */
 type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
 type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
 export type Success<Type> = Extract<Response | CommandResult, { type: Type }>;
@@ -54,9 +54,9 @@ export async function read<Type extends Response['type']>(
 }
 
 /**
- * Sends a read with the given consistency. Without one, a read of the present is linearizable, and a read of a past
- * revision is local if this replica has reached it. That is right only if the caller has learned the revision from a
- * linearizable read or from a change of its own, and not from the client.
+ * Sends a read with the given consistency. If none is given, a read of the current state is linearizable, and a read of
+ * a past revision is served locally if this replica has reached it. That is correct only if the calling code obtained
+ * the revision from a linearizable read or from its own write, not from the client.
  */
 async function readAt<Type extends Response['type']>(
   caller: Caller,
@@ -75,8 +75,9 @@ async function readAt<Type extends Response['type']>(
 }
 
 /**
- * Repeats a read whose revision was chosen here and compacted before the read ended. The client asked for the present,
- * which is never compacted. `isFinal` tells an error that is about a revision that the client named.
+ * Retries a read whose revision was chosen by the server and was compacted before the read finished. The client
+ * requested the current state, which is never compacted. `isFinal` identifies errors about a revision that the client
+ * specified.
  * @throws StatusError
  */
 export async function retryIfCompacted<Answer>(
@@ -95,7 +96,9 @@ export async function retryIfCompacted<Answer>(
   }
 }
 
-/** Reads one key after a revision; null: now. Revision 0 is the state before the first change. */
+/**
+ * Reads one key as of a revision, or the current state if it is null. Revision 0 is the state before the first change.
+ */
 export async function readKey(
   caller: Caller,
   key: Uint8Array,
@@ -108,7 +111,7 @@ export async function readKey(
   return { entry: null, revision };
 }
 
-/** The present revision, and the compacted one. To learn them, any key will do that the token may read. */
+/** Reads the current revision and the compact revision. Any key that the token may read will do. */
 export function readLimits(
   caller: Caller,
   key: Uint8Array,
@@ -118,7 +121,7 @@ export function readLimits(
   return read(caller, { type: 'history', consistency, ...rangeOfKey(key), start, limit: 1 }, 'history');
 }
 
-/** Reads the first page of a range that is not empty, now or after a revision above 0. */
+/** Reads the first page of a non-empty range, at the current revision or at one above 0. */
 export function readPage(
   caller: Caller,
   query: RangeQuery,
@@ -128,7 +131,7 @@ export function readPage(
   return readAt(caller, { type: 'scan', ...WHOLE, ...query, revision: at ?? 0 }, 'page', consistency);
 }
 
-/** Reads a range, as readKey() does a key. All pages are of one revision. */
+/** Reads a range, as `readKey()` reads a key. All pages are read at the same revision. */
 export async function readRange(
   caller: Caller,
   query: RangeQuery,
@@ -149,7 +152,7 @@ export async function readRange(
   return at === null ? retryIfCompacted(caller, readAll) : readAll();
 }
 
-/** Reads the pages after the first one. `query` asked for the first one. */
+/** Reads the pages after the first. `query` is the query for the first page. */
 async function readRest(caller: Caller, query: Required<RangeQuery>, first: Success<'page'>): Promise<Found> {
   const { from, to, countOnly, reverse } = query;
   const { revision } = first;
@@ -201,8 +204,8 @@ export async function presentRevision(caller: Caller, consistency?: Consistency)
 }
 
 /**
- * Checks that the client may read these ranges. To be called before a change that returns what is in them: afterwards it
- * is too late to refuse.
+ * Checks that the client may read these ranges. Must be called before a write that returns their contents, because
+ * afterward it is too late to reject the request.
  * @throws StatusError
  */
 export async function checkReadable(caller: Caller, ranges: readonly KeyRange[]): Promise<void> {
@@ -210,18 +213,22 @@ export async function checkReadable(caller: Caller, ranges: readonly KeyRange[])
   for (const range of ranges) {
     if (isEmpty(range)) continue;
     const query = { ...range, limit: 1, keysOnly: true };
-    // This replica may not have heard yet of a permission that was granted.
+    // This replica may not yet have applied a recently granted permission.
     await readPage(caller, query, null, 'stale').catch(() => readPage(caller, query, null));
   }
 }
 
 /**
- * Remembers how many keys are left behind a page. etcd tells with each page how many keys the whole range has, so a
- * client that reads page by page would have all of them counted each time. The past does not change.
+ * A cache of how many keys remain after a page. etcd returns the key count of the whole range with every page, so
+ * without the cache a paginating client would cause all keys to be counted each time. Entries never go stale, because
+ * past revisions do not change.
  */
 const REMEMBERED_MAX = 256;
 
-/** Askers belong to one replica, so counts of several clusters in one process do not mix. */
+/**
+ * Keyed by the replica client, which belongs to one replica, so the counts of several clusters in one process do not
+ * mix.
+ */
 const counts = new WeakMap<Asker, Map<string, number>>();
 
 function rememberCount(asker: Asker, name: string, count: number): void {

@@ -1,4 +1,7 @@
-/** Reads what the operations of a finished transaction return. */
+/**
+ * Builds the response to an executed transaction, by reading the results of its operations at the revision before or
+ * after it.
+ */
 import { type Entry, type Revision, rangeOfKey } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import type {
@@ -26,13 +29,13 @@ export interface Step {
   readonly inner?: Path;
 }
 
-/** A transaction that was done. */
+/** The outcome of an executed transaction. */
 export interface Outcome {
   readonly path: Path;
   readonly revision: Revision;
   /**
-   * Did the transaction change anything? Then `revision` is the one that it made, and the state before it had the
-   * revision below.
+   * True if the transaction changed anything. `revision` is then the revision that it created, and the state before it
+   * has the preceding revision.
    */
   readonly changed: boolean;
   /** The number of keys that each deletion removed, in order. */
@@ -44,11 +47,11 @@ export interface Outcome {
 export class Answers {
   readonly #caller: Caller;
   readonly #outcome: Outcome;
-  /** The ranges that were changed by the operations before the present one, and by all operations. */
+  /** The ranges changed by the operations before the current one, and by all operations. */
   readonly #before: KeyRange[] = [];
   readonly #changes: readonly KeyRange[];
   #deletions = 0;
-  /** Has an operation changed anything yet? */
+  /** True once an operation has changed something. */
   #hasChanged = false;
 
   constructor(caller: Caller, outcome: Outcome) {
@@ -60,7 +63,7 @@ export class Answers {
   async ofPath({ succeeded, steps }: Path): Promise<TxnResponseDraft> {
     const responses: DraftOf<typeof ResponseOp>[] = [];
     for (let i = 0; i < steps.length; ) {
-      // Reads of single keys go together. Others may be long, and wait for each other.
+      // Single-key reads run concurrently. Other reads may be large, so they run one at a time.
       const next = steps.findIndex((step, at) => at >= i && !isQuick(step));
       const end = next === i ? i + 1 : next < 0 ? steps.length : next;
       responses.push(...(await Promise.all(steps.slice(i, end).map((step) => this.#ofStep(step)))));
@@ -69,7 +72,7 @@ export class Answers {
     return { header: {}, succeeded, responses };
   }
 
-  /** What depends on the operations before this one is looked up before it waits for anything. */
+  /** Everything that depends on the preceding operations is captured before the first await. */
   async #ofStep({ operation, inner }: Step): Promise<DraftOf<typeof ResponseOp>> {
     const { request_range: range, request_put: put, request_delete_range: deletion } = operation;
     if (inner !== undefined) return { response_txn: await this.ofPath(inner) };
@@ -94,7 +97,7 @@ export class Answers {
   }
 
   /**
-   * The header of an answer. Until an operation has changed something, it has the revision before the
+   * The header of an operation's response. Until an operation has changed something, it carries the revision before the
    * transaction.
    */
   #header(): { readonly revision: Revision } {
@@ -117,7 +120,7 @@ export class Answers {
     return entries.filter((entry) => !this.#isChanged(entry));
   }
 
-  /** Has an operation before the present one changed this key? */
+  /** True if an operation before the current one has changed this key. */
   #isChanged({ key }: Entry): boolean {
     return this.#before.some((each) => holds(each, key));
   }
@@ -147,7 +150,7 @@ function isQuick({ operation, inner }: Step): boolean {
   return range === null || isOneKey(range);
 }
 
-/** The operations that were done, without the transactions around them. */
+/** The operations that were executed, with nested transactions flattened. */
 export function operationsOf({ steps }: Path): readonly RequestOp[] {
   return steps.flatMap(({ operation, inner }) => (inner === undefined ? [operation] : operationsOf(inner)));
 }

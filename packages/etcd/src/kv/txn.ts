@@ -1,14 +1,16 @@
 /**
- * Answers the call Txn. What a transaction writes is one command of kvd. What it reads is read after it, at its
- * revision or the one before, because kvd reads past revisions. So its answers may be as large as any other.
+ * Implements the Txn RPC. The writes of a transaction become one kvd command. Its reads are performed afterward, at the
+ * command's revision or the one before, since kvd can read past revisions. Its response can therefore be as large as
+ * any other.
  *
- *     reads only           all is read as of one revision; no command
- *     writes               conditions and writes become one command; then the reads
- *     contains others, or  the conditions are judged as of a revision, and the writes become one command, on
- *     reads the past       condition that nothing has changed of what was read. Else it begins anew.
- *                          So a revision that cannot be read is known before anything is written.
+ *     read-only            everything is read at one revision; no command
+ *     writes               conditions and writes become one command; the reads follow
+ *     nested, or reads     optimistic concurrency: the conditions are evaluated at one revision, and the writes
+ *     a past revision      become one command, conditional on nothing that was read having changed. Otherwise
+ *                          it retries. So an unreadable revision is detected before anything is written.
  *
- * Below ETCD_LEVEL, a put that keeps a value or a lease takes the last way, too, and so needs the right to read.
+ * Below cluster version `ETCD_LEVEL`, a put that keeps the key's value or lease also takes the last path, and so
+ * requires read permission.
  */
 import {
   type Compare as KvdCompare,
@@ -43,7 +45,8 @@ import { readAfterChange, transact } from './writes.js';
 
 export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
   checkTxn(request);
-  // An attempt that has changed something never fails as compacted (readAfterChange), so no change is done twice.
+  // An attempt that has changed something never fails as compacted (`readAfterChange()`), so no change is applied
+  // twice.
   const attempt = async (): Promise<TxnResponseDraft> => {
     const done = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
     const reading = new Answers(caller, done).ofPath(done.path);
@@ -53,7 +56,7 @@ export async function txn(caller: Caller, request: TxnRequest): Promise<TxnRespo
   return retryIfCompacted(caller, attempt, (error) => error instanceof RequestedRevisionCompacted);
 }
 
-/** A revision that the client has named is compacted, so another attempt would fail, too. */
+/** A revision that the client specified has been compacted, so a retry would fail too. */
 class RequestedRevisionCompacted extends StatusError {
   constructor() {
     const { code, message } = status('compacted');
@@ -67,7 +70,7 @@ function isReadOnly({ success, failure }: TxnRequest): boolean {
   );
 }
 
-/** As in etcd, a transaction is answered from local state if it has nothing but serializable ranges. */
+/** As in etcd, a transaction is served from local state if it consists only of serializable ranges. */
 function consistencyOf({ success, failure }: TxnRequest): Consistency {
   const operations = [...success, ...failure];
   const isSerializable =
@@ -95,7 +98,10 @@ export function keepsSomething(put: PutRequest): boolean {
   return put.ignore_value || put.ignore_lease;
 }
 
-/** True if the put keeps something of its key, and not all members can do that by themselves. */
+/**
+ * True if the put keeps its key's value or lease, and not all members support that natively, so the key must be read
+ * first.
+ */
 function readsToKeep({ ports }: Caller, put: PutRequest): boolean {
   return keepsSomething(put) && ports.replica.status().level < ETCD_LEVEL;
 }
@@ -114,7 +120,7 @@ async function writeAtOnce(caller: Caller, request: TxnRequest): Promise<Outcome
   };
 }
 
-/** Repeats the transaction until nothing that it has read changes meanwhile, or the time is over. */
+/** Retries the transaction until nothing that it read has changed in the meantime, or until the timeout. */
 async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outcome> {
   const endMs = performance.now() + caller.timeoutMs;
   while (performance.now() < endMs) {
@@ -136,7 +142,7 @@ async function writeAsPlanned(caller: Caller, request: TxnRequest): Promise<Outc
   throw status('timedOut');
 }
 
-/** The ranges of which the answers to these operations show the keys. */
+/** The ranges whose keys the responses to these operations reveal. */
 function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
   return operations.flatMap(
     ({ request_range: range, request_put: put, request_delete_range: deletion, request_txn: inner }) => {
@@ -148,16 +154,19 @@ function toldBy(operations: readonly RequestOp[]): readonly KeyRange[] {
   );
 }
 
-/** Judges conditions as of one revision. Notes what has to stay the same for the result to hold. */
+/**
+ * Evaluates conditions at one revision, and records the read set that must stay unchanged for the result to remain
+ * valid.
+ */
 class ConditionJudge {
   readonly #caller: Caller;
   readonly #revision: Revision;
   readonly #consistency: Consistency;
   readonly compares: KvdCompare[] = [];
   readonly ranges: RangeCompare[] = [];
-  /** The values that were read for puts that keep something. */
+  /** The values read for puts that keep the key's value or lease. */
   readonly kept = new Map<PutRequest, Uint8Array>();
-  /** The answers that show past revisions. */
+  /** The results of reads at past revisions. */
   readonly past = new Map<RangeRequest, Found>();
 
   constructor(caller: Caller, revision: Revision, consistency: Consistency) {
@@ -222,15 +231,15 @@ class ConditionJudge {
   }
 }
 
-/* Refuses transactions that etcd refuses: too many operations, no key, or two changes of one key. */
+/* Validation rejects the transactions that etcd rejects: too many operations, a missing key, or two changes to one key. */
 
-/** The most conditions, and the most operations of each branch, including those of nested transactions. */
+/** The maximum number of conditions, and of operations in each branch, including those of nested transactions. */
 const OPERATIONS_MAX = 128;
-/** In all branches together. Each put is checked against each deletion, while the replica does nothing else. */
+/** The limit across all branches. Each put is checked against each deletion, which blocks the replica meanwhile. */
 const ALL_OPERATIONS_MAX = 4_096;
 
 interface Touched {
-  /** Keys, as text of one character for each byte. */
+  /** Key strings, with one character per byte. */
   readonly puts: ReadonlySet<string>;
   readonly deletes: readonly KeyRange[];
 }
@@ -290,7 +299,7 @@ function touchedBy(operations: readonly RequestOp[]): Touched {
     const success = touchedBy(txn.success);
     const failure = touchedBy(txn.failure);
     for (const key of success.puts) add(key);
-    // Only one of the two branches is done.
+    // Only one of the two branches is executed.
     for (const key of failure.puts) add(key, success.puts);
     deletes.push(...success.deletes, ...failure.deletes);
   }
@@ -299,8 +308,8 @@ function touchedBy(operations: readonly RequestOp[]): Touched {
 }
 
 /**
- * The writes of a transaction as operations of kvd. There a key can be changed once only, so what an earlier deletion
- * has deleted is left out of a later one.
+ * The writes of a transaction as kvd operations. kvd allows only one change per key, so keys covered by an earlier
+ * deletion are excluded from later ones.
  */
 interface Writes {
   readonly operations: readonly TxnOperation[];
@@ -311,10 +320,10 @@ interface Writes {
   };
 }
 
-/** `kept`: the values that were read for puts that keep something. */
+/** `kept` holds the values read for puts that keep the key's value or lease. */
 export function writesOf(requests: readonly RequestOp[], kept?: ReadonlyMap<PutRequest, Uint8Array>): Writes {
   const operations: TxnOperation[] = [];
-  /** For each operation the deletion that it belongs to; -1: it is a put. */
+  /** For each operation, the index of the deletion that it belongs to, or -1 for a put. */
   const owners: number[] = [];
   const taken: KeyRange[] = [];
   /** Keys that were deleted one by one. There are often many, so they are not compared with each other. */

@@ -1,4 +1,4 @@
-/** Sends changes through the replica. Each has a number, so that it is done at most once. */
+/** Sends mutations through the replica. Each gets a session sequence number, so that it is applied at most once. */
 import {
   type Command,
   type CommandResult,
@@ -18,10 +18,13 @@ import type { Guards } from './compares.js';
 import { successOf, type Success } from './reads.js';
 
 type WithOrigin = Extract<Command, { readonly origin: Origin }>;
-/** A change without its number. */
+/** A mutation without its origin (session and sequence number). */
 export type Change = WithOrigin extends infer C ? (C extends WithOrigin ? Omit<C, 'origin'> : never) : never;
 
-/** Does a change. @throws StatusError; when it says "request timed out", the change may have been done */
+/**
+ * Applies a mutation.
+ * @throws StatusError; if its message is "request timed out", the mutation may have been applied
+ */
 export async function change<Type extends CommandResult['type']>(
   { asker, token, timeoutMs }: Caller,
   command: Change,
@@ -33,7 +36,7 @@ export async function change<Type extends CommandResult['type']>(
   return successOf(response, type, token);
 }
 
-/** A change that may have preconditions, without its number. */
+/** A mutation that may have preconditions, without its origin. */
 export type GuardableChange = Extract<Change, { readonly type: GuardableCommand['type'] }>;
 type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'>>;
 
@@ -42,14 +45,14 @@ export function hasGuards({ ports }: Caller): boolean {
   return ports.replica.status().level >= GUARDS_LEVEL;
 }
 
-/** The change that applies `command` if the preconditions hold at its place in the log. */
+/** Wraps `command` so that it is applied only if the preconditions hold at its position in the log. */
 export function guarded(command: GuardableCommand, preconditions: Preconditions): Change {
   return { type: 'guarded', historyFrom: 0, authRevision: 0, ...preconditions, command };
 }
 
 /**
- * Does a change that makes no revision. Returns the revision at which it was applied, and the lease if it granted one.
- * Without guards, the revision is the one that this replica has reached afterwards.
+ * Applies a mutation that creates no revision. Returns the revision at which it was applied, and the lease if it
+ * granted one. Without guards, the revision is the one that this replica has reached afterward.
  * @throws StatusError
  */
 export async function changeAtRevision(
@@ -66,7 +69,7 @@ export async function changeAtRevision(
   };
 }
 
-/** The field `ranges` needs a level that not all members may have, so it is left out where it is not needed. */
+/** The field `ranges` requires a cluster version that not all members may support, so it is omitted unless needed. */
 export function transact(
   caller: Caller,
   { compares, ranges = [] }: Pick<Guards, 'compares'> & Partial<Guards>,
@@ -80,8 +83,8 @@ export function transact(
 }
 
 /**
- * Reads the results of a change that was done. If that fails, for instance because the history was compacted, the
- * error must not say that nothing was done.
+ * Reads the results of a mutation that has been applied. If that fails, for example because the history was compacted,
+ * the error must not imply that nothing was applied.
  */
 export async function readAfterChange<Answer>(reading: Promise<Answer>): Promise<Answer> {
   try {
@@ -91,7 +94,10 @@ export async function readAfterChange<Answer>(reading: Promise<Answer>): Promise
   }
 }
 
-/** Does a command that may be repeated without harm. @throws StatusError */
+/**
+ * Sends an idempotent command, which is safe to repeat.
+ * @throws StatusError
+ */
 export async function repeatable<Type extends CommandResult['type']>(
   { asker, token, timeoutMs }: Caller,
   command: Extract<Command, { type: 'compact' | 'lease-keep-alive' }>,

@@ -1,22 +1,25 @@
-/** Finds the token of a call: in its headers, or by the certificate of its connection. */
+/**
+ * Authenticates calls: determines the token of a call from its headers, or from the client certificate of its
+ * connection.
+ */
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Socket } from 'node:net';
 import type { Caller, EtcdPorts } from '../ports.js';
 import { Headers } from '../services/identity.js';
 import { CODE, isStatus, StatusError, statusOf } from '../services/status.js';
 
-/** As long as etcd waits by default. */
+/** The same as etcd's default request timeout. */
 const TIMEOUT_MS = 7_000;
 
-/** What the headers of a call say, in gRPC and in JSON alike. */
+/** The metadata from a call's headers, for both gRPC and JSON. */
 interface Shown extends Pick<Caller, 'needsLeader' | 'isGone' | 'whenGone' | 'hasRoom' | 'whenRoom'> {
-  /** Set by etcd's clients to what Authenticate gave them. */
+  /** Set by etcd's clients to the token that Authenticate returned. */
   readonly token?: string | undefined;
   readonly authorization: string | undefined;
   readonly timeoutMs?: number | undefined;
 }
 
-/** To be called with every error that a client gets, so that refusals are logged. */
+/** Must be called with every error sent to a client, so that authorization failures are logged. */
 export function noteRefusal(
   ports: EtcdPorts,
   { remoteAddress = '' }: Pick<Socket, 'remoteAddress'>,
@@ -38,9 +41,9 @@ export class Callers {
   }
 
   /**
-   * Why the client may not make calls that are not for all, as far as the token alone tells. Null: it may. A promise only if
-   * the answer takes time. It is asked before anything of the message is read, so that strangers cannot make
-   * this process keep it.
+   * Returns the reason why the client may not make calls that require authentication, judging by the token alone, or
+   * null if it may. Returns a promise only if the check cannot be completed synchronously. It runs before any of the
+   * message is read, so that unauthenticated clients cannot make this process buffer it.
    */
   refusalOf(socket: Socket, token: TokenId): Promise<StatusError | null> | null {
     const judged = this.#ports.refusalOf(token);
@@ -62,7 +65,7 @@ export class Callers {
   }
 
   /**
-   * A promise only for a login that this replica has not heard of.
+   * Returns a promise only for a login that is not yet known to this replica.
    * @throws StatusError when the certificate of the connection is missing or not trusted
    */
   callerOf(socket: Socket, shown: Shown): Caller | Promise<Caller> {
@@ -97,7 +100,7 @@ function bareOf({ token, authorization = '' }: Shown): string {
   return token ?? authorization.replace(/^Bearer +/i, '');
 }
 
-/** Anything that is no token of kvd gets an id that nobody has. etcd's clients then log in again. */
+/** Anything that is not a kvd token maps to an id that no token has. etcd's clients then log in again. */
 function tokenIn({ token, authorization = '' }: Shown): TokenId {
   if (token) return tokenIdOf(token);
   return /^\S+$/.test(authorization) ? tokenIdOf(authorization) : bearerOf(authorization);

@@ -1,6 +1,6 @@
 /**
- * The port of the etcd API. Clients of gRPC speak HTTP/2, and those of the JSON gateway HTTP/1.1 or WebSocket. The first
- * bytes tell them apart, as in etcd.
+ * The etcd listener: the port that serves the etcd API. gRPC clients use HTTP/2, and clients of the JSON gateway use
+ * HTTP/1.1 or WebSocket. As in etcd, the protocol is detected from the first bytes of a connection.
  */
 import { createServer, type Server, type Socket } from 'node:net';
 import { PATIENCE, type PatienceLimits } from '../http2/patience.js';
@@ -19,30 +19,30 @@ import { UPLOAD_LIMITS, type UploadLimits, Uploads } from './uploads.js';
 
 const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH].flat();
 
-/** Matches a first line that is no request of HTTP/1.1. */
+/** Matches a first line that is not an HTTP/1.1 request line. */
 const NO_REQUEST = /^[A-Z]+ [^\r\n]*(?<! HTTP\/1\.[01])\r?\n/;
-/** HTTP/2 begins with this (RFC 9113, 3.4). No other method of HTTP does. */
+/** The HTTP/2 connection preface begins with this (RFC 9113, 3.4). No other HTTP method does. */
 const PREFACE = 'PRI';
 /** The handshake of a WebSocket, which begins a connection (RFC 6455, 4.1). */
 const GET = 'GET ';
 const WEBSOCKET = /\r\nupgrade:[ \t]*websocket[ \t]*\r\n/i;
-/** No longer headers are taken. */
+/** Longer headers are not accepted. */
 const HEADER_BYTES_MAX = 16 * 1024;
-/** How long a client may take until its first bytes. */
+/** How long a client may take to send its first bytes. */
 const FIRST_BYTES_MS = 10_000;
 
 export interface EtcdLimits extends UploadLimits, PatienceLimits {
-  /** Time between two looks for clients that do not go on. */
+  /** The interval between checks for stalled clients. */
   readonly lookMs: number;
 }
 
 export const LIMITS: EtcdLimits = { ...UPLOAD_LIMITS, ...PATIENCE, lookMs: 5_000 };
 
-/** After this long without a byte, the other end is sent a ping. */
+/** The idle time after which TCP keepalive probes are sent. */
 const SILENCE_MS = 60_000;
 
 export class EtcdServer {
-  /** Its owner binds the port, and may take care of TLS. */
+  /** The owner of this object binds the port, and may handle TLS. */
   readonly server: Server;
   readonly #grpc: GrpcServer;
   readonly #json: JsonGateway;
@@ -66,10 +66,7 @@ export class EtcdServer {
     );
   }
 
-  /**
-   * Takes no more connections and calls. Clients of gRPC then send their calls to another replica, without an
-   * error.
-   */
+  /** Stops accepting connections and calls. gRPC clients then send their calls to another replica, without an error. */
   retire(): void {
     this.server.close();
     this.#grpc.close();
@@ -119,7 +116,7 @@ export class EtcdServer {
   }
 }
 
-/** Tells from its first bytes what a connection is for. Null: too few have come. */
+/** Detects the protocol of a connection from its first bytes. Returns null if too few have arrived. */
 function kindOf(first: string): 'grpc' | 'json' | 'websocket' | null {
   if (first.startsWith(PREFACE)) return 'grpc';
   if (PREFACE.startsWith(first) || GET.startsWith(first)) return null;

@@ -1,4 +1,7 @@
-/** The calls of gRPC, each on a stream of HTTP/2. Decodes messages for their method, and sends the answers. */
+/**
+ * The handlers of gRPC calls, each on one HTTP/2 stream. They decode the request messages for their method and send the
+ * responses.
+ */
 import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { encodeHeaders } from '../http2/hpack.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
@@ -28,10 +31,10 @@ const ANSWER = [
 const HEADERS = encodeHeaders(ANSWER);
 const TRAILERS_OK = encodeHeaders([['grpc-status', '0']]);
 
-/** Ends a call with an error, and logs it if it is a matter of rights. */
+/** Ends a call with an error, and logs it if it is an authorization failure. */
 type Fail = (error: unknown) => void;
 
-/** Holds a call back until it is known whether the client may make it. */
+/** Buffers a call until its token has been checked. */
 export class Suspect implements StreamHandler {
   readonly #stream: Stream;
   readonly #share: Share;
@@ -81,7 +84,7 @@ export class Suspect implements StreamHandler {
   }
 }
 
-/** Answers a request that is not by gRPC. */
+/** Serves a plain HTTP request that is not a gRPC call. */
 export class Page implements StreamHandler {
   readonly #stream: Stream;
   readonly #answer: StateAnswer;
@@ -109,7 +112,7 @@ export class Page implements StreamHandler {
   }
 }
 
-/** A call with one request, and one response or a stream of them. */
+/** A unary or server-streaming call: one request, and one response or a stream of them. */
 export class Question implements StreamHandler {
   readonly #stream: Stream;
   readonly #method: UnaryMethod | ServerStreamMethod;
@@ -172,7 +175,7 @@ export class Question implements StreamHandler {
     const request = method.request.decode(this.#message);
     if (method.kind === 'server-stream') {
       const responses = method.answer(this.#caller, request)[Symbol.asyncIterator]();
-      // Only until its first response does the call count as under way: a slow reader must not hold up other calls.
+      // The call counts as in flight only until its first response, so that a slow reader cannot hold up other calls.
       void this.#sendStream(await responses.next(), responses);
       return;
     }
@@ -184,7 +187,7 @@ export class Question implements StreamHandler {
     );
   }
 
-  /** Asks for each further response only when flow control has let most of the earlier ones leave. */
+  /** Pulls each further response only when flow control has let most of the earlier ones through. */
   async #sendStream(first: IteratorResult<unknown>, rest: AsyncIterator<unknown>): Promise<void> {
     const stream = this.#stream;
     stream.sendHeaders(HEADERS, false);
@@ -206,17 +209,17 @@ export class Question implements StreamHandler {
   }
 }
 
-/** A call with many messages, and many answers. */
+/** A bidirectional streaming call. */
 export class Talk implements StreamHandler {
   readonly #stream: Stream;
   readonly #method: StreamMethod;
   readonly #share: Share;
   readonly #frames: FrameReader;
   readonly #conversation: Conversation<unknown>;
-  /** Messages that came while the client left its answers unread. */
+  /** Data that arrived while the client was leaving its responses unread. */
   readonly #unread = new Pile();
   #isEnded = false;
-  /** The message that is incomplete, or waits for its turn. */
+  /** The message that is incomplete, or is buffered because of backpressure. */
   #upload: Upload | null = null;
   #isOver = false;
 
@@ -266,7 +269,7 @@ export class Talk implements StreamHandler {
     }
   }
 
-  /** The client has read, so it gets more answers. */
+  /** Resumes processing the buffered requests after the client has read its responses. */
   #goOn(): void {
     if (this.#isOver) return;
     const all = this.#unread.take();
@@ -297,7 +300,7 @@ export class Talk implements StreamHandler {
     this.#upload = null;
   }
 
-  /** What the client still sends is not read. */
+  /** Ends the call. Anything that the client still sends is discarded. */
   #end(error: StatusError | null): void {
     this.#isOver = true;
     this.#frames.clear();
@@ -318,12 +321,12 @@ function drained(stream: Stream): Promise<void> {
   });
 }
 
-/** Names and tokens are short, and strangers can send nothing else. */
+/** Names and tokens are short, and unauthenticated clients can send nothing else. */
 function messageBytesMax({ isForAll }: Method): number {
   return isForAll ? STRANGER_BYTES_MAX : REQUEST_BYTES_MAX;
 }
 
-/** Answers with an error alone. */
+/** Responds with only an error status (a trailers-only response). */
 export function refuse(stream: Stream, error: StatusError): void {
   stream.sendHeaders(Buffer.concat([HEADERS, trailersOf(error)]), true);
 }

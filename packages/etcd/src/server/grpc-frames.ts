@@ -1,25 +1,25 @@
 /**
- * The frames of gRPC: a byte that says whether the message is compressed, its length in 4 bytes, and the message.
- * This door takes no compression, and says so to the client.
+ * gRPC message framing: a compression flag byte, a 4-byte length, and the message. The etcd listener does not support
+ * compression, and rejects compressed messages with an error.
  */
 import { CODE, status, StatusError } from '../services/status.js';
 import { Pile } from './pile.js';
 
 export const FRAME_HEADER_BYTES = 5;
 
-/** Writes the header of a message that begins behind it. */
+/** Fills in the frame header in front of a message. */
 export function sealFrame(frame: Buffer): Buffer {
   frame[0] = 0;
   frame.writeUInt32BE(frame.length - FRAME_HEADER_BYTES, 1);
   return frame;
 }
 
-/** Puts the messages of one call together. */
+/** Reassembles the messages of one call from its data chunks. */
 export class FrameReader {
   readonly #bytesMax: number;
-  /** Null: nothing has waited yet. */
+  /** The buffered incomplete message. Null until something has had to be buffered. */
   #waiting: Pile | null = null;
-  /** How many bytes there must be for the next message. */
+  /** How many bytes are needed to complete the next message. */
   #wantedBytes = 0;
 
   constructor(bytesMax: number) {
@@ -71,7 +71,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   n: 1e-6,
 };
 
-/** The header `grpc-timeout` in ms; undefined: there is none. */
+/** Parses the header `grpc-timeout` into ms. Returns undefined if there is none. */
 export function readTimeout(header: string | undefined): number | undefined {
   const [, digits, unit] = /^(\d{1,8})([HMSmun])$/.exec(header ?? '') ?? [];
   if (digits === undefined || unit === undefined) return undefined;

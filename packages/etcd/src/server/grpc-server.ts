@@ -1,4 +1,6 @@
-/** Carries calls by gRPC over HTTP/2. It knows nothing of what the methods do. */
+/**
+ * The gRPC transport: routes calls that arrive over HTTP/2 to their methods. It is independent of what the methods do.
+ */
 import type { Socket } from 'node:net';
 import { Http2Connection } from '../http2/connection.js';
 import type { HeaderMap } from '../http2/hpack.js';
@@ -13,7 +15,7 @@ import { readTimeout } from './grpc-frames.js';
 import { stateAnswer } from './state-answers.js';
 import type { Uploads } from './uploads.js';
 
-/** What this server and the JSON gateway share. */
+/** The dependencies shared by this server and the JSON gateway. */
 export interface ServerMeans {
   readonly ports: EtcdPorts;
   readonly methods: readonly Method[];
@@ -44,12 +46,12 @@ export class GrpcServer {
     socket.once('close', () => this.#connections.delete(connection));
   }
 
-  /** Ends the connections once their calls are answered. */
+  /** Closes the connections once their calls have completed. */
   close(): void {
     for (const connection of this.#connections) connection.close();
   }
 
-  /** To be called now and then. */
+  /** Closes stalled connections. Must be called periodically. */
   cutStuck(): void {
     for (const connection of this.#connections) connection.cutIfStuck();
   }

@@ -1,7 +1,7 @@
 /**
- * Carries calls by JSON over HTTP/1.1, as etcd's gateway does: POST with a message as the body. The answers
- * of a call with many messages are lines {"result":…}. Such a call may also be a WebSocket.
- * Also answers /version and /health.
+ * The JSON gateway: serves calls as JSON over HTTP/1.1, like etcd's gRPC gateway. A call is a POST with the message as
+ * its body. The responses of a streaming call are lines of the form {"result":…}. A streaming call can also use a
+ * WebSocket. The gateway also serves /version and /health.
  */
 import { createServer, type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
@@ -28,8 +28,8 @@ import { stateAnswer } from './state-answers.js';
 import type { Share } from './uploads.js';
 
 /**
- * How long a client may take to send a request or stay idle, and how often that is looked at. Load balancers keep idle
- * connections for 60 s. If this end closed one earlier, a request on its way would fail.
+ * How long a client may take to send a request or stay idle, and how often that is checked. Load balancers keep idle
+ * connections for 60 s. If the server closed one earlier, a request in flight would fail.
  */
 const TIMES = {
   headersTimeout: 10_000,
@@ -38,17 +38,23 @@ const TIMES = {
   connectionsCheckingInterval: 5_000,
 };
 
-/** How long a client may leave answers unread. */
+/** How long a client may leave responses unread. */
 const UNREAD_MS = 30_000;
 
-/** The beginnings of paths of older clients, which etcd serves as well. */
+/** The path prefixes used by older clients, which etcd serves as well. */
 const OLD_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
-/** As etcd's gateway takes a token from pages, which cannot set other headers: `Bearer, TOKEN`. */
+/**
+ * The form in which etcd's gateway accepts a token from web pages, which cannot set other WebSocket headers: `Bearer,
+ * TOKEN`.
+ */
 const TOKEN_AS_PROTOCOL = /^Bearer, *(\S+)$/;
 
 export class JsonGateway {
   readonly #server: Server;
-  /** For connections that begin with the offer of a WebSocket. The other server ignores such offers, as of HTTP/2. */
+  /**
+   * Handles connections that begin with a WebSocket upgrade request. The other server ignores upgrade requests, such as
+   * those for HTTP/2.
+   */
   readonly #handshakes: Server;
   readonly #sockets = new WebSocketServer({
     noServer: true,
@@ -112,7 +118,7 @@ export class JsonGateway {
   }
 
   async #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> {
-    // A refusal is an answer by HTTP.
+    // A rejection is sent as an ordinary HTTP response.
     const response = new ServerResponse(request);
     response.shouldKeepAlive = false;
     response.assignSocket(request.socket);
@@ -142,7 +148,10 @@ export class JsonGateway {
     return method;
   }
 
-  /** The call is over when `way` is closed. @throws StatusError when the client may not make it */
+  /**
+   * The call is over when `way` is closed.
+   * @throws StatusError if the client is not authorized to make it
+   */
   async #callerOf(
     { socket, headers }: IncomingMessage,
     way: Duplex | ServerResponse,
@@ -159,7 +168,7 @@ export class JsonGateway {
         else way.once('close', callback);
         return () => void way.off('close', callback);
       },
-      // Over HTTP/1.1 there is one answer at a time.
+      // HTTP/1.1 has only one response at a time.
       hasRoom: () => true,
       whenRoom: (callback) => callback(),
     });
@@ -168,7 +177,10 @@ export class JsonGateway {
     return caller;
   }
 
-  /** @throws StatusError with kvd's own words, which say what to do */
+  /**
+   * Runs the origin check.
+   * @throws StatusError with kvd's own message, which explains what to do
+   */
   #isAdmitted(request: IncomingMessage, response: ServerResponse): boolean {
     try {
       return this.#means.ports.admits(request, response);
@@ -190,7 +202,7 @@ export class JsonGateway {
   }
 }
 
-/** To be called when nothing has moved on the connection for a while. */
+/** Called when the connection has been idle for a while. */
 function cutIfUnread(socket: Socket): void {
   if (socket.writableLength > 0) socket.destroy();
 }
@@ -204,7 +216,7 @@ function send(response: ServerResponse, httpStatus: number, json: object): void 
   response.writeHead(httpStatus, { 'Content-Type': 'application/json' }).end(`${JSON.stringify(json)}\n`);
 }
 
-/** @throws StatusError when it is too long, or is given up */
+/** @throws StatusError if the body is too long, or the upload is aborted */
 async function readMessages(
   request: IncomingMessage,
   share: Share,
@@ -257,9 +269,9 @@ function converse(
   conversation.onEnd?.();
 }
 
-/* Carries a call with many messages over a WebSocket: each message of it, and each answer, is a text in JSON. */
+/* Serves a streaming call over a WebSocket: each request and each response is a JSON text message. */
 
-/** While more is unread, the client is not listened to. */
+/** Backpressure: while more than this is unread, the server stops reading from the client. */
 const UNREAD_BYTES_MAX = 1024 * 1024;
 
 function converseOn(socket: WebSocket, method: StreamMethod, caller: Caller): void {

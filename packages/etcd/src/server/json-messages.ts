@@ -1,4 +1,4 @@
-/** What the JSON gateway reads and writes, whatever carries it. */
+/** Parses and formats the messages of the JSON gateway, for both HTTP and WebSocket. */
 import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { toJson } from '../codec/message-json.js';
 import type { StreamMethod } from '../services/method.js';
@@ -31,19 +31,22 @@ export function errorJson({ code, message }: StatusError): object {
   return { error: message, code, message, details: [] };
 }
 
-/** One answer of a call that has many. */
+/** Formats one response of a streaming call. */
 export function streamAnswer(method: StreamMethod, answer: unknown): string {
   return JSON.stringify({ result: toJson(method.response, answer) });
 }
 
-/** The last one, when the call fails after it has begun. */
+/** Formats the final message of a streaming call that fails after it has started. */
 export function streamError(error: StatusError): string {
   const { code, message } = error;
   const http_code = httpStatusOf(error);
   return JSON.stringify({ error: { grpc_code: code, http_code, code, message, details: [] } });
 }
 
-/** One message, or several one after the other for a call that takes many. @throws StatusError */
+/**
+ * Parses one message, or a sequence of messages for a streaming call.
+ * @throws StatusError
+ */
 export function messagesIn(text: string): readonly unknown[] {
   if (text.trim() === '') return [];
   try {
@@ -63,14 +66,14 @@ function parseLine(line: string): unknown {
   }
 }
 
-/* Reads JSON. Whole numbers that JavaScript would round become bigints: Protocol Buffers have 64 bits. */
+/* A lossless JSON parser. Integers that JavaScript would round become bigints, because protobuf integers have 64 bits. */
 
 /** Finds numbers that may be too long. Most texts have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
 const TEXTS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
 /** No field has more digits, and converting a million of them takes seconds. */
 const WHOLE = /^-?[1-9]\d{15,19}$/;
-/** Marks a number that was made text for JSON.parse(). */
+/** Marks a number that was quoted as a string to get it through `JSON.parse()`. */
 const MARK = String.raw`\u0000`;
 const MARKED = /^\0-?\d{1,20}$/;
 

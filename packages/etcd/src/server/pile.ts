@@ -1,6 +1,6 @@
 /**
- * Bytes that come in parts, kept in one piece of memory. Many small parts would take much more than they hold, and each
- * would keep all that came with it.
+ * A growable buffer that copies incoming chunks into one allocation. Keeping many small chunks would use far more
+ * memory than their contents, and each would pin the larger buffer that it arrived in.
  */
 
 const NOTHING = Buffer.alloc(0);
@@ -20,7 +20,7 @@ export class Pile {
     this.length = length;
   }
 
-  /** Returns all of it, and keeps nothing. */
+  /** Returns the contents and empties the buffer. */
   take(): Buffer {
     const all = this.#bytes.subarray(0, this.length);
     this.#bytes = NOTHING;

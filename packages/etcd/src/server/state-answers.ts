@@ -1,4 +1,7 @@
-/** What supervisors and clients ask before anything else, by GET: is the replica well, and which etcd is it like? */
+/**
+ * The health check and version endpoints (/version, /health, /livez, /readyz). Supervisors and clients request them by
+ * GET to learn whether the replica is healthy and which etcd version it emulates.
+ */
 import type { EtcdPorts } from '../ports.js';
 import { ETCD_VERSION } from '../services/identity.js';
 
@@ -8,7 +11,7 @@ export interface StateAnswer {
   readonly body: string;
 }
 
-/** Null: the path is for something else. */
+/** Returns null if the path is not one of these endpoints. */
 export function stateAnswer(path: string, { replica }: EtcdPorts): StateAnswer | null {
   switch (path) {
     case '/version':

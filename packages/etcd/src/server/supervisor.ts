@@ -1,19 +1,19 @@
 /**
- * Does what all calls have in common, whatever carries them: completes the header of the answer, counts the call under the
- * names of etcd's metrics, and tells clients that ask for a leader when there is none.
+ * The interceptor that wraps every call, regardless of transport. It fills in the response header, counts the call
+ * under etcd's metric names, and fails calls that require a leader when there is none.
  */
 import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method, ServerStreamMethod, StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, type StatusError } from '../services/status.js';
 import { noteRefusal } from './callers.js';
 
-/** Streams outlast an election, as in etcd: to open them again costs more than to refuse a call. */
+/** Streams survive an election, as in etcd, because reopening them costs more than rejecting a call. */
 const LEADERLESS_MS = 2_500;
 const LOOK_MS = 250;
 
 const GRPC_TYPES = { unary: 'unary', 'server-stream': 'server_stream', stream: 'bidi_stream' } as const;
 
-/** The calls of one method. */
+/** The call counters of one method. */
 interface Counts {
   readonly labels: string;
   started: number;
@@ -24,7 +24,7 @@ interface Counts {
 export class Supervisor {
   readonly #ports: EtcdPorts;
   readonly #counts: Counts[] = [];
-  /** Each ends a stream that asks for a leader. */
+  /** One function for each stream that requires a leader, which ends that stream. */
   readonly #ends = new Set<(error: StatusError) => void>();
   #isLooking = false;
 
@@ -50,7 +50,7 @@ export class Supervisor {
     }
   }
 
-  /** The page /metrics. */
+  /** Renders the /metrics page. */
   async metrics(): Promise<string> {
     const started = this.#counts.map(
       ({ labels, started }) => `grpc_server_started_total{${labels}} ${started}\n`,
@@ -74,7 +74,7 @@ ${ended.join('')}`;
     return this.#ports.replica.status().leader !== 0;
   }
 
-  /** Ends the streams that ask for a leader, once none has been known for long. */
+  /** Ends the streams that require a leader once there has been none for too long. */
   #lookLater(ledMs: number): void {
     if (this.#isLooking) return;
     this.#isLooking = true;
@@ -114,7 +114,7 @@ ${ended.join('')}`;
     request: unknown,
   ): AsyncGenerator<unknown> {
     counts.started += 1;
-    // It stays so if the client hangs up before the last response.
+    // The code remains canceled if the client disconnects before the last response.
     let code: number = CODE.canceled;
     try {
       if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
@@ -143,7 +143,7 @@ ${ended.join('')}`;
         };
         const isRefused = caller.needsLeader && !this.#hasLeader;
         const conversation = isRefused ? null : method.open(caller, { ...answers, end });
-        // Later, because the server does not have the conversation yet.
+        // Deferred, because the conversation has not been returned to the server yet.
         if (isRefused) queueMicrotask(() => end(status('noLeader')));
         else if (caller.needsLeader) {
           this.#ends.add(end);

@@ -1,8 +1,9 @@
 /**
- * Requests that have begun and are not whole yet, over all connections.
+ * Memory and time limits for uploads: partially received requests, across all connections.
  *
- * Rule: together they take a fixed amount of memory, and each has to be whole in time. Bytes for which there is no room
- * end the oldest of them. Clients that are not known have a small share of their own, so they end nobody else's.
+ * Rule: Together they may use a fixed amount of memory, and each must complete within a time limit. When the budget is
+ *   exceeded, the oldest are aborted. Unauthenticated clients have a small separate budget, so they cannot cause the
+ *   uploads of other clients to be aborted.
  */
 import { CODE, status, StatusError } from '../services/status.js';
 
@@ -11,7 +12,7 @@ const MIB = 1024 * 1024;
 export interface UploadLimits {
   readonly knownBytes: number;
   readonly strangerBytes: number;
-  /** How many requests of clients that are not known may be under way. One more ends the oldest. */
+  /** The maximum number of in-flight requests from unauthenticated clients. One more aborts the oldest. */
   readonly strangersMax: number;
   readonly wholeMs: number;
 }
@@ -23,7 +24,7 @@ export const UPLOAD_LIMITS: UploadLimits = {
   wholeMs: 60_000,
 };
 
-/** Ends a request for this reason. It is called once at most. */
+/** Aborts a request for this reason. It is called at most once. */
 type GiveUp = (reason: StatusError) => void;
 
 export class Upload {
@@ -54,7 +55,10 @@ export class Share {
     return upload;
   }
 
-  /** Notes how many bytes of the upload are kept now. If all uploads together are too large, the oldest end. */
+  /**
+   * Records how many bytes of the upload are now buffered. If the total exceeds the budget, the oldest uploads are
+   * aborted.
+   */
   hold(upload: Upload, bytes: number): void {
     if (!this.#uploads.has(upload)) return;
     this.#bytes += bytes - upload.bytes;
@@ -70,7 +74,7 @@ export class Share {
     if (this.#uploads.delete(upload)) this.#bytes -= upload.bytes;
   }
 
-  /** Ends those that began before this time. */
+  /** Aborts the uploads that began before this time. */
   expire(beforeMs: number): void {
     for (const oldest of this.#uploads) {
       if (oldest.begunMs >= beforeMs) return;
@@ -98,7 +102,7 @@ export class Uploads {
     this.#wholeMs = wholeMs;
   }
 
-  /** To be called now and then. */
+  /** Aborts the uploads that have timed out. Must be called periodically. */
   expire(): void {
     const beforeMs = performance.now() - this.#wholeMs;
     this.known.expire(beforeMs);

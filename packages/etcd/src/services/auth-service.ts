@@ -1,9 +1,9 @@
 /**
- * The service Auth (etcdserverpb/rpc.proto, authpb/auth.proto). Each user is a token of kvd, most with a password instead
- * of a secret. Roles have the rights by range that kvd's tokens can have, too.
+ * etcd's Auth service (etcdserverpb/rpc.proto, authpb/auth.proto). Each user is a kvd token, usually with a password
+ * instead of a secret. Roles hold the same kind of range permissions that kvd's tokens can have.
  *
- * Who logs in with the name of a token and the token as password gets the token itself. With a password, it is a proof
- * that lasts for a while.
+ * Logging in with a token's name and the token itself as the password returns that token. Logging in with a password
+ * returns a temporary credential.
  */
 import {
   type AuthReport,
@@ -41,7 +41,7 @@ import { CODE, isStatus, status, StatusError, type StatusName } from './status.j
 const ROOT_USER = 'root';
 const NO_PASSWORD = `the user ${ROOT_USER} has no password, and without TLS nobody can show a certificate`;
 const NO_RIGHTS = { admin: false, grants: [], endsMs: 0, rate: 0 };
-/** etcd's numbers for the kinds of access are the places in this list. */
+/** etcd's numeric permission types are the indices of this list. */
 const ACCESS: readonly RangeAccess[] = ['read', 'write-only', 'write'];
 const ALL = { permType: ACCESS.indexOf('write'), key: NO_BYTES, range_end: SMALLEST_KEY };
 
@@ -77,7 +77,7 @@ export const AUTH = [
       Empty,
       response({ enabled: bool(2), authRevision: whole(3) }),
       async (caller) => {
-        // After this read, the state here is as far as the leader's.
+        // After this linearizable read, the local state has caught up with the leader's.
         const { enabled } = await readRights(caller, false);
         return { enabled, authRevision: authRevisionOf(caller) };
       },
@@ -97,7 +97,7 @@ export const AUTH = [
         if (!report.enabled) throw status('authNotEnabled');
         const isOwn = isToken && name !== '' && report.name === name;
         const token = isOwn ? password : await logins.logIn(name, password, caller);
-        // Somebody may have typed a secret as the name.
+        // The user may have typed a secret as the name.
         const user = name.startsWith(TOKEN_PREFIX)
           ? 'this name'
           : `the name ${JSON.stringify(name.slice(0, 64))}`;
@@ -118,7 +118,7 @@ export const AUTH = [
       // Checked before the password is hashed, because that takes long.
       await checkRights(caller, isNew);
       const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
-      // It has no secret until `kvctl token rotate` makes one.
+      // The user has no secret until `kvctl token rotate` creates one.
       const token = certificateIdOf(name);
       return changeRights(
         caller,
@@ -245,7 +245,10 @@ export const AUTH = [
   ),
 ];
 
-/** Finds in the rights as they are why etcd would refuse a change; null: it would not. */
+/**
+ * Returns the error with which etcd would reject a change, given the current users and roles, or null if it would
+ * accept it.
+ */
 type Check = (report: AuthReport) => StatusName | null;
 
 /** All tokens and roles if `list` is true, which only admins may see; else those of the caller. */
@@ -253,7 +256,7 @@ async function readRights(caller: Caller, list: boolean): Promise<AuthReport> {
   return (await read(caller, { type: 'auth', consistency: 'linearizable', list }, 'auth')).report;
 }
 
-/** Everybody may ask for his own user and roles, and only admins for others. */
+/** Every user may read their own user record and roles. Only admins may read those of others. */
 async function ownOrAny<Found>(
   caller: Caller,
   find: (report: AuthReport, name: string) => Found,
@@ -269,11 +272,11 @@ async function checkRights(caller: Caller, check: Check): Promise<void> {
 }
 
 /**
- * Changes users or roles. etcd tells exactly why it refuses, so the rights are read before, and again if others have changed
- * them meanwhile.
+ * Changes users or roles. etcd reports exactly why it rejects a change, so the permissions are read beforehand, and
+ * again if they were changed concurrently.
  *
- * Apply makes the same checks, except those about the user root, which kvd does not know. A change that depends on these
- * is applied only if nothing has changed since the read, and is otherwise checked again.
+ * Apply performs the same checks, except those about the user root, which has no special meaning in kvd. A change that
+ * depends on those checks is applied only if nothing has changed since the read, and is otherwise checked again.
  */
 async function changeRights(
   caller: Caller,
@@ -293,7 +296,7 @@ async function changeRights(
       const { revision } = await changeAtRevision(caller, command, { authRevision });
       return { header: caller.headers.at(revision) };
     } catch (error) {
-      // After a time-out the change may have been done, and the check would find its own work.
+      // After a timeout the change may have been applied, and the check would trip over its effect.
       if (!(error instanceof StatusError) || isStatus(error, 'timedOut')) throw error;
       await checkRights(caller, check);
       if (!concernsRoot || authRevision === authRevisionOf(caller) || performance.now() >= endMs) throw error;
@@ -326,7 +329,10 @@ function hasRole(user: ReportedToken | undefined, role: string): boolean {
   return user?.more?.roles.includes(role) === true;
 }
 
-/** From the smallest key on is from the beginning, where other clients of kvd begin. Without a key the range is empty. */
+/**
+ * A range from the smallest key is extended to the empty key, where ranges of other kvd clients begin. Without a key,
+ * the range is empty.
+ */
 function grantRangeOf(keys: Parameters<typeof rangeOf>[0]): KeyRange {
   if (keys.key.length === 0) return { from: SMALLEST_KEY, to: SMALLEST_KEY };
   const { from, to } = rangeOf(keys);

@@ -1,9 +1,10 @@
 /**
- * The services Cluster and Maintenance (etcdserverpb/rpc.proto), and gRPC's own Health (grpc/health/v1/health.proto).
+ * etcd's Cluster and Maintenance services (etcdserverpb/rpc.proto), and gRPC's Health service
+ * (grpc/health/v1/health.proto).
  *
- * Ids of members are those of the replicas. A replica of kvd tells its own number and address, and waits to be added. So a
- * member is added after its start, where etcd does it before. What etcd needs for its own files is done here by the cluster
- * itself, so little is left to maintain.
+ * Member ids are replica ids. A new kvd replica announces its own id and address, then waits to be added. So a member
+ * is added after it has started, whereas etcd adds it before. The maintenance that etcd needs for its own files is
+ * automatic in kvd, so little is left for these calls to do.
  */
 import { crc32 } from 'node:zlib';
 import type { MemberChange, MemberReport, MembersReport, Revision } from '@kvd/protocol';
@@ -29,7 +30,7 @@ import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './identity.js';
 import { forAll, type Method, stream, unary } from './method.js';
 import { CODE, status, StatusError, statusOf } from './status.js';
 
-/** What a replica knows of a member, or the leader reports. */
+/** The member fields common to a replica's status and the leader's report. */
 type Told = Pick<MemberReport, 'id' | 'address' | 'role'>;
 
 const Member = define({
@@ -109,13 +110,19 @@ export const CLUSTER = [
   ),
 ];
 
-/** For calls that this replica answers by itself. Without tokens, everybody is an admin. @throws StatusError */
+/**
+ * The admin check for calls that this replica serves locally. If authentication is disabled, every client is an admin.
+ * @throws StatusError
+ */
 async function checkAdmin({ token, ports }: Caller): Promise<void> {
   const refusal = await ports.adminRefusalOf(token);
   if (refusal !== null) throw statusOf(refusal, token);
 }
 
-/** Asks the leader for the members, after a change if there is one. @throws StatusError */
+/**
+ * Requests the member list from the leader, after applying `change` if there is one.
+ * @throws StatusError
+ */
 async function askMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
   return (await read(caller, { type: 'members', change, plan: false, force: false }, 'members')).report;
 }
@@ -161,10 +168,10 @@ async function memberOf(caller: Caller, id: Int64): Promise<Told> {
 }
 
 const GET_ALARMS = 0;
-/** Types of alarms. Who asks for none wants to see all. */
+/** The alarm types. Requesting NONE lists all alarms. */
 const ALARMS = ['NONE', 'NOSPACE', 'CORRUPT'];
 const [NONE, NOSPACE] = [0, 1];
-/** What etcd says where nothing was ever compacted. */
+/** The compact revision that etcd reports if nothing was ever compacted. */
 const NEVER_COMPACTED = -1;
 
 const StatusResponse = response({
@@ -218,7 +225,7 @@ export const MAINTENANCE = [
     Done,
     async (caller, { targetID: replicaId }) => {
       const { id, leader, members } = caller.ports.replica.status();
-      // etcd's clients look for the leader, and ask it.
+      // etcd's clients find the leader themselves and send this call to it.
       if (id !== leader) throw status('notLeader');
       if (!members.some((member) => member.id === replicaId)) throw status('badTransferee');
       await askMembers(caller, { type: 'move-leader', replicaId });
@@ -234,13 +241,13 @@ export const MAINTENANCE = [
     }),
     response({ alarms: messages(2, define({ memberID: int64(1), alarm: oneOf(2, ALARMS) })) }),
     (caller, { action, alarm }) => {
-      // An alarm ends by itself, when there is room again. Nobody can set or end one.
+      // An alarm clears automatically when space is available again. It cannot be raised or cleared manually.
       if (action !== GET_ALARMS) return checkAdmin(caller);
       const full = alarm === NONE || alarm === NOSPACE ? caller.ports.fullMembers() : [];
       return { alarms: full.map((memberID) => ({ memberID, alarm: NOSPACE })) };
     },
   ),
-  // kvd gives room back all the time. As in etcd, this answer has no header.
+  // kvd reclaims space continuously. As in etcd, this response has no header.
   unary('etcdserverpb.Maintenance/Defragment', '/v3/maintenance/defragment', Empty, Empty, checkAdmin),
   unary(
     'etcdserverpb.Maintenance/Hash',
@@ -278,7 +285,7 @@ export const MAINTENANCE = [
   ),
 ];
 
-/** A call that has no meaning in kvd. It says what to do instead. */
+/** Defines a call that has no meaning in kvd. Its error message names the alternative. */
 function notOffered(name: string, path: string, instead: string): Method {
   return unary(name, path, Empty, Empty, () => {
     throw new StatusError(CODE.unimplemented, `kvd does not offer this: ${instead}`);
@@ -293,7 +300,7 @@ async function hashKeys(caller: Caller, revision: Revision | null): Promise<Keys
   if (role === 'witness')
     throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: ask another member');
   if (revision === null) return ports.hashKeys(null, () => true);
-  // A follower may not have heard of the revision yet.
+  // A follower may not have applied the revision yet.
   if (revision > reached) await catchUp(caller);
   const endMs = performance.now() + caller.timeoutMs;
   return inTurn(caller, () => ports.hashKeys(revision, () => !caller.isGone() && performance.now() < endMs));

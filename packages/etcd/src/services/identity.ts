@@ -1,4 +1,7 @@
-/** How kvd's numbers look at this door: version, revisions, ids of leases, and the header of every answer. */
+/**
+ * Maps kvd's identifiers to those of the etcd API (version, revisions and lease ids), and builds the header of every
+ * response.
+ */
 import { type LeaseId, leaseNumber, type Revision } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import { createHash } from 'node:crypto';
@@ -7,8 +10,8 @@ import type { ResponseHeader } from '../codec/kv-messages.js';
 import { status } from './status.js';
 
 /**
- * The version of etcd whose API this is. Clients ask for it before they use newer features: Kubernetes asks
- * for the progress of a watch from 3.5.13 on.
+ * The etcd version that this API emulates. Clients check it before they use newer features: Kubernetes requests watch
+ * progress from 3.5.13 on.
  */
 export const ETCD_VERSION = '3.6.0';
 
@@ -18,8 +21,8 @@ type HeaderDraft = DraftOf<typeof ResponseHeader>;
 const FRESH_MS = 100;
 
 /**
- * A new etcd is at revision 1, a new kvd at 0, and some clients refuse 0. So all revisions are one higher at this
- * door. Revision 0 means none on both sides.
+ * A new etcd is at revision 1, a new kvd at 0, and some clients reject 0. So all revisions are one higher in the etcd
+ * API. Revision 0 means none on both sides.
  */
 export function etcdRevision(revision: Revision): number {
   return revision + 1;
@@ -30,15 +33,15 @@ export function kvdRevision(revision: number): Revision {
 }
 
 /**
- * Ids of leases have up to 63 bits in etcd. kvd knows a lease by a number of 53 bits, which follows from the id.
- * @throws StatusError: no lease has an id below 0
+ * Lease ids have up to 63 bits in etcd. kvd identifies a lease by a 53-bit number that is derived from the id.
+ * @throws StatusError if the id is negative, since no lease has such an id
  */
 export function leaseNumberOf(id: Int64): LeaseId {
   if (id < 0) throw status('leaseNotFound');
   return typeof id === 'bigint' ? leaseNumber(id) : id;
 }
 
-/** The id of the lease of an entry or a lease, as the client knows it. */
+/** The lease id of an entry or a lease, as the client sees it. */
 export function leaseIdOf({ lease, leaseId }: { readonly lease: LeaseId; readonly leaseId?: bigint }): Int64 {
   return leaseId ?? lease;
 }
@@ -47,7 +50,7 @@ export function termOf(ballot: string): number {
   return Number.parseInt(ballot, 10) || 0;
 }
 
-/** Says which cluster and member gave an answer, and at which revision. */
+/** Builds response headers, which identify the responding cluster and member, and the revision. */
 export class Headers {
   readonly #replica: Pick<ReplicaApi, 'status'>;
   #lookedUpMs = Number.NEGATIVE_INFINITY;
@@ -57,13 +60,13 @@ export class Headers {
     this.#replica = replica;
   }
 
-  /** The header of an answer that was given at this revision of kvd. */
+  /** The header of a response served at this kvd revision. */
   at(revision: Revision): HeaderDraft {
     const nowMs = performance.now();
     if (nowMs - this.#lookedUpMs > FRESH_MS) {
       this.#lookedUpMs = nowMs;
       const { clusterId, id, ballot } = this.#replica.status();
-      // It has 48 bits, because larger numbers take long to write.
+      // Only 48 bits, because larger numbers are slow to encode.
       const cluster_id = createHash('sha256').update(clusterId).digest().readUIntBE(0, 6);
       this.#known = { cluster_id, member_id: id, raft_term: termOf(ballot) };
     }

@@ -1,4 +1,4 @@
-/** The service KV. */
+/** etcd's KV service: Range, RangeStream, Put, DeleteRange, Txn and Compact. */
 import { rangeOfKey, type Revision } from '@kvd/protocol';
 import { define, type DraftOf, whole } from '../codec/message.js';
 import { rangeStream } from '../kv/range-stream.js';
@@ -56,8 +56,8 @@ export const KV = [
 ];
 
 /**
- * Unlike kvd, etcd refuses a revision that is compacted already. Its clients use that to learn which of them was first.
- * Returns the current revision.
+ * Unlike kvd, etcd rejects a revision that is already compacted. Its clients rely on that to learn which of them
+ * compacted first. Returns the current revision.
  */
 async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   const command = { type: 'compact', revision } as const;

@@ -1,4 +1,4 @@
-/** The service Lease (etcdserverpb/rpc.proto). Times are in seconds here. */
+/** etcd's Lease service (etcdserverpb/rpc.proto). TTLs are in seconds in this API. */
 import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
 import { bool, define, type Int64, int64, manyBytes, messages, whole } from '../codec/message.js';
 import { checkReadable, read } from '../kv/reads.js';
@@ -10,7 +10,7 @@ import { stream, unary } from './method.js';
 import { asStatus, isStatus, status, StatusError } from './status.js';
 
 const SECOND_MS = 1_000;
-/** etcd gives no shorter lease. */
+/** etcd's minimum lease TTL. */
 const TTL_SECONDS_MIN = 2;
 
 const LEASE = { ID: int64(2), TTL: whole(3) };
@@ -34,7 +34,7 @@ export const LEASES = [
     const { revision } = await change(caller, { type: 'lease-revoke', lease: leaseNumberOf(ID) }, 'deleted');
     return { header: caller.headers.at(revision) };
   }),
-  // The answers come in the order of the requests.
+  // Responses are sent in request order.
   stream(
     'etcdserverpb.Lease/LeaseKeepAlive',
     '/v3/lease/keepalive',
@@ -44,7 +44,7 @@ export const LEASES = [
       let last = Promise.resolve();
       return {
         onMessage({ ID }) {
-          // Not a later revision: the lease may have ended by then.
+          // Take the header now: by a later revision, the lease may have expired.
           const header = caller.headers.now();
           const left = renew(caller, ID);
           last = last.then(async () => {
@@ -63,7 +63,7 @@ export const LEASES = [
     define({ ID: int64(1), keys: bool(2) }),
     response({ ...LEASE, grantedTTL: whole(4), keys: manyBytes(5) }),
     async (caller, { ID, keys: wantsKeys }) => {
-      // kvd would answer 0 with all leases.
+      // For id 0, kvd would return all leases.
       const [lease] = ID > 0 ? await leasesFrom(caller, leaseNumberOf(ID), 0) : [];
       if (lease === undefined || leaseIdOf(lease) !== ID) return { ID, TTL: -1 };
       const keys = wantsKeys ? lease.keys : [];
@@ -92,7 +92,10 @@ export const LEASES = [
   ),
 ];
 
-/** Returns the seconds that the lease has now, or why that is not known. One that is gone has 0, which is no error. */
+/**
+ * Renews a lease. Returns its new TTL in seconds, or the error if that is unknown. A lease that no longer exists has
+ * TTL 0, which is not an error.
+ */
 async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
   try {
     const { ttlMs } = await repeatable(

@@ -1,8 +1,10 @@
 /**
- * The services Lock and Election (v3lock.proto, v3election.proto). A call waits until the client holds, or hangs up.
+ * etcd's Lock and Election services (v3lock.proto, v3election.proto). A call blocks until the client acquires the lock
+ * or leadership, or disconnects.
  *
- * Keys are those of etcd's client libraries, so that both keep each other out: each contender puts a key NAME/LEASE, and the
- * one that was created first holds. A contender waits until all that were created before it are gone.
+ * The key layout is that of etcd's client libraries, so locks taken through either exclude each other: each contender
+ * puts a key NAME/LEASE, and the key that was created first holds the lock. A contender waits until all keys created
+ * before its own are gone.
  */
 import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
@@ -26,7 +28,7 @@ import { etcdRevision, kvdRevision, leaseNumberOf } from './identity.js';
 import { type Answers, stream, unary, waiting } from './method.js';
 import { asStatus, CODE, status, StatusError } from './status.js';
 
-/** The lease of a contender that names none, as in etcd. */
+/** The lease TTL for a contender that specifies no lease, as in etcd. */
 const LEASE_MS = 60_000;
 const SLASH = Buffer.from('/');
 const RETRY_MS = 100;
@@ -128,7 +130,7 @@ interface Contender {
   readonly lease: Int64;
 }
 
-/** The contender that a client names by what it was told when it won. */
+/** The contender identified by the leader key that the client received when it won. */
 function contenderOf(leader: MessageOf<typeof LeaderKey> | null): Contender {
   if (leader === null) throw new StatusError(CODE.unknown, '"leader" field must be provided');
   return { ...leader, createRevision: Math.max(0, kvdRevision(leader.rev)) };
@@ -140,7 +142,10 @@ function rangeOfAll(name: Uint8Array): KeyRange {
   return { from, to: prefixEnd(from) };
 }
 
-/** Enters with a key of its own, or finds the key with which this lease has entered before. Also tells at which revision. */
+/**
+ * Joins the wait queue with a new key, or finds the key with which this lease joined earlier. Also returns the
+ * revision.
+ */
 async function enter(
   caller: Caller,
   name: Uint8Array,
@@ -165,7 +170,10 @@ async function enter(
   return { ...contender, revision: (await announce(caller, contender, value)) ?? revision };
 }
 
-/** Does an operation, unless the key of the contender is another one's by now. */
+/**
+ * Executes an operation only if the contender's key still has its create revision, and so has not passed to another
+ * contender.
+ */
 function ifStillIn(
   caller: Caller,
   { key, createRevision: number }: Contender,
@@ -176,7 +184,7 @@ function ifStillIn(
   ]);
 }
 
-/** Changes the value of a contender that is still there. Returns the revision, or null: it is not. */
+/** Updates the value of a contender. Returns the revision, or null if the contender is no longer in the queue. */
 async function announce(caller: Caller, contender: Contender, value: Uint8Array): Promise<Revision | null> {
   const { key, createRevision, lease } = contender;
   // The condition would hold for a key that is absent.
@@ -190,8 +198,8 @@ async function leave(caller: Caller, contender: Contender): Promise<Revision> {
 }
 
 /**
- * Waits until nobody is before the contender. Returns the revision at which that was seen.
- * @throws StatusError when its key is gone, or the client is: then the key is deleted
+ * Waits until no other contender is ahead of this one. Returns the revision at which that was observed.
+ * @throws StatusError if its key is gone, or if the client has disconnected, in which case the key is deleted
  */
 async function waitForTurn(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
   for (;;) {
@@ -250,14 +258,14 @@ function nextChange(
       bufferedBytes: 0,
       staysWithoutLeader: true,
       tell: (_, { type }) => {
-        // A watch that ended would end again at once.
+        // Wait before retrying, because a watch that ended would end again immediately.
         if (type === 'events' || type === 'ended') end(type === 'ended' ? RETRY_MS : 0);
       },
     };
     const request = { ...range, fromRevision: revision + 1, previous: false };
     ports.onWatch(token, remoteAddress, request);
     ports.replica.watch(sink, WATCH_ID, request);
-    // The client may wait for long, and for many changes.
+    // The client may wait a long time and through many changes, so the callback has to be unregistered each time.
     unwatch = whenGone(() => end(0));
     if (isOver) unwatch();
   });

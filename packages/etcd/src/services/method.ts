@@ -1,26 +1,26 @@
 /**
- * Calls as the services offer them, whatever carries them: gRPC over HTTP/2, or JSON. A server finds a method by its
- * name or path, decodes, and hands over.
+ * Transport-independent definitions of RPC methods, used for both gRPC over HTTP/2 and JSON. A server looks up a method
+ * by its name or path, decodes the request, and invokes the method.
  */
 import type { Message } from '../codec/message.js';
 import type { Caller } from '../ports.js';
 import type { StatusError } from './status.js';
 
-/** The way back to the client of a call with many messages. */
+/** The sending side of a streaming call. */
 export interface Answers<Response> {
   send(response: Response): void;
-  /** Ends the call. Null: all went well. */
+  /** Ends the call with an error, or successfully if `error` is null. */
   end(error: StatusError | null): void;
   /** Bytes that the client has not read yet. */
   bufferedBytes(): number;
 }
 
-/** Takes what the client sends during such a call. */
+/** Receives what the client sends during a streaming call. */
 export interface Conversation<Request> {
   onMessage(request: Request): void;
   /** The client will send nothing more. */
   onEnd?(): void;
-  /** The call is over, whoever ended it. */
+  /** The call is over, regardless of which side ended it. */
   onClosed?(): void;
 }
 
@@ -31,7 +31,7 @@ interface Described {
   readonly path: string;
   readonly request: Message<unknown, unknown>;
   readonly response: Message<unknown, unknown>;
-  /** May strangers call it where rights are on? */
+  /** True if unauthenticated clients may call it when authentication is enabled. */
   readonly isForAll?: boolean;
   /** True if the call may wait for other clients, as for a lock. */
   readonly waits?: boolean;
@@ -54,7 +54,7 @@ export interface ServerStreamMethod extends Described {
 
 export type Method = UnaryMethod | StreamMethod | ServerStreamMethod;
 
-/** A call with one answer. Unless `answer` returns a header, that of the present revision is added. */
+/** Defines a unary call. Unless `answer` returns a header, one with the current revision is added. */
 export function unary<Request, Response>(
   name: string,
   path: string,
@@ -76,7 +76,7 @@ export function stream<Request, Response>(
 }
 
 /**
- * A call with one request and many responses, by gRPC only. The server takes the next response from `answer` when the
+ * Defines a server-streaming call, available over gRPC only. The server pulls the next response from `answer` when the
  * client has read most of the earlier ones.
  */
 export function serverStream<Request, Response>(

@@ -1,6 +1,6 @@
 /**
- * Errors as etcd's clients know them: the codes of gRPC, and the texts of etcd's rpctypes, which clients match to the
- * letter.
+ * Maps errors to the form that etcd's clients expect: gRPC status codes, and the messages of etcd's rpctypes, which
+ * clients match exactly.
  */
 import { type ErrorCode, isOverQuota, KvdError, NO_TOKEN, type TokenId } from '@kvd/protocol';
 import { ProtoError } from '../codec/proto-reader.js';
@@ -27,7 +27,7 @@ export class StatusError extends Error {
   constructor(
     readonly code: number,
     message: string,
-    /** Why the client has no right to it, in kvd's own words. Null: it is no matter of rights. */
+    /** The reason why access was denied, as kvd's own message. Null if this is not an authorization failure. */
     readonly refusal: string | null = null,
   ) {
     super(message);
@@ -92,7 +92,10 @@ export function isStatus(error: unknown, name: StatusName): boolean {
   return asStatus(error).message === status(name).message;
 }
 
-/** What etcd says where kvd has these errors. Other messages of kvd go to the client as they are. */
+/**
+ * The etcd errors that correspond to kvd's error codes. For other codes, kvd's message is passed to the client
+ * unchanged.
+ */
 const NAMES: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
   KVD_COMPACTED: 'compacted',
   KVD_FUTURE_REVISION: 'futureRevision',
@@ -114,7 +117,10 @@ const NAMES: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
   KVD_MEMBERS_REFUSED: 'notEnoughMembers',
 };
 
-/** `token` is what the client has shown: etcd's clients log in when they are told that they have shown none. */
+/**
+ * `token` is the token that the client presented. It matters because etcd's clients log in when the error says that
+ * they presented none.
+ */
 export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, token: TokenId): StatusError {
   if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);
   const refusal = code === 'KVD_UNAUTHENTICATED' || code === 'KVD_FORBIDDEN' ? message : null;
@@ -124,7 +130,7 @@ export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, 
   return new StatusError(code === 'KVD_BAD_REQUEST' ? CODE.invalidArgument : CODE.unknown, message);
 }
 
-/** Any thrown error as the client gets it. */
+/** Converts any thrown error to the status that the client receives. */
 export function asStatus(error: unknown, token: TokenId = NO_TOKEN): StatusError {
   if (error instanceof StatusError) return error;
   if (error instanceof KvdError) return statusOf(error, token);

@@ -1,6 +1,7 @@
 /**
- * Rebuilds the events of the compact revision, where etcd lets a watch start and its locks and elections do start one.
- * The result is exactly the original events, or none at all: the watch is then refused as compacted.
+ * Reconstructs the events of the compact revision. etcd allows a watch to start at that revision, and its locks and
+ * elections do so. The result is either exactly the original events or nothing, in which case the watch is rejected as
+ * compacted.
  */
 import type { Entry, KvEvent, Revision } from '@kvd/protocol';
 import type { WatchCreateRequest } from '../codec/kv-messages.js';
@@ -33,7 +34,10 @@ export async function replayCompactRevision(
   return events;
 }
 
-/** A single key that exists after the revision shows by itself whether the revision changed it. @throws StatusError */
+/**
+ * For a single key that exists after the revision, the entry itself shows whether the revision changed it.
+ * @throws StatusError
+ */
 async function inferChanges(
   caller: Caller,
   request: WatchCreateRequest,

@@ -1,12 +1,13 @@
 /**
- * The service Watch: any number of watches on one stream. All of them are one client of the replica, which keeps the
- * order and misses nothing (watch-hub.ts in packages/replica).
+ * etcd's Watch service, which multiplexes any number of watches on one stream. Together they are a single client of the
+ * replica, which delivers events in order and without gaps (watch-hub.ts in packages/replica).
  *
  *     client -> create_request, cancel_request, progress_request
- *     server -> created, then events and progress, at last canceled
+ *     server -> created, then events and progress, finally canceled
  *
- * When the replica cannot go on, the whole stream ends as unavailable. etcd's clients then go on elsewhere with the
- * revision after the last one that they have seen. That no leader is known ends only streams that ask for one (supervisor.ts).
+ * If the replica cannot continue, the whole stream ends as unavailable. etcd's clients then resume on another member,
+ * from the revision after the last one that they saw. Losing the leader ends only the streams that require one
+ * (supervisor.ts).
  */
 import type { TokenId, WatchMessage as KvdMessage, WatchRequest as KvdRequest } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
@@ -25,7 +26,7 @@ const WATCH = 'etcdserverpb.Watch/Watch';
 /** Stands for no watch, or for all of the stream. */
 const NO_WATCH = -1;
 
-/** How often it is looked whether the watches have caught up, while the client waits to hear that. */
+/** The interval for checking whether the watches have caught up, while a progress request is pending. */
 const PROGRESS_MS = 10;
 
 class WatchStream implements Conversation<WatchRequest>, WatchSink {
@@ -35,12 +36,12 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
   readonly #caller: Caller;
   /** The watches by the ids that the client gave them. */
   readonly #watches = new Map<number, Watch>();
-  /** The watches by the ids that the replica knows. */
+  /** The watches by the internal ids used with the replica. */
   readonly #byInner = new Map<number, Watch>();
   #lastInner = 0;
   #nextId = 0;
   #isOver = false;
-  /** Runs while the client waits to hear how far its watches are, and one of them is behind. */
+  /** The timer that runs while a progress request is pending and one of the watches is behind. */
   #progress: NodeJS.Timeout | undefined;
 
   constructor(caller: Caller, answers: Answers<Response>) {
@@ -102,7 +103,7 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     else watch.beginHere();
   }
 
-  /** Texts of etcd. */
+  /** Returns the reason for rejecting a watch, in etcd's wording, or null. */
   #whyNot(request: WatchCreateRequest): string | null {
     if (request.start_revision < 0) return status('compacted').message;
     if (isEmpty(rangeOf(request))) return 'mvcc: watcher range is empty';
@@ -147,7 +148,10 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     this.#byInner.delete(watch.inner);
   }
 
-  /** Says how far all watches of the stream are, as soon as none of them is behind or starts in the future. */
+  /**
+   * Sends a progress notification for all watches of the stream, as soon as none of them is behind or starts in the
+   * future.
+   */
   #tellProgress(): void {
     const watches = [...this.#watches.values()];
     const isWhole = watches.every((watch) => watch.isWhole);
@@ -155,7 +159,7 @@ class WatchStream implements Conversation<WatchRequest>, WatchSink {
     clearTimeout(this.#progress);
     if (revision !== null && watches.every((watch) => watch.hasStartedBy(revision)))
       this.#answer({ revision, watch_id: NO_WATCH });
-    // The replica tells nothing when a watch has caught up without events.
+    // The replica sends no notification when a watch catches up without events, so poll.
     else if (!this.#isOver) this.#progress = setTimeout(() => this.#tellProgress(), PROGRESS_MS);
   }
 }

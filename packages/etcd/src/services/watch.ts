@@ -1,4 +1,7 @@
-/** One watch of a stream. Turns what the replica tells into what etcd's clients expect. */
+/**
+ * One watch on a watch stream. It translates the replica's watch messages into the responses that etcd's clients
+ * expect.
+ */
 import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
@@ -11,23 +14,23 @@ import { EVENT, replayCompactRevision } from './watch-replay.js';
 type EventDraft = DraftOf<typeof Event>;
 type Told<Type> = Extract<WatchMessage, { type: Type }>;
 
-/** An answer without its header. `revision` null: the present one. */
+/** A response without its header. A null `revision` means the current one. */
 export interface WatchAnswer extends Omit<DraftOf<typeof WatchResponse>, 'header'> {
   readonly revision: Revision | null;
 }
 
 export interface WatchMeans {
-  /** Asks the replica for what happens from this revision on. 0: from now on. */
+  /** Subscribes to the replica's events from this revision on. 0 means from now on. */
   open(fromRevision: Revision): void;
   answer(answer: WatchAnswer): void;
-  /** This replica cannot go on, but another one can. */
+  /** Ends the stream because this replica cannot continue, though another one can. */
   giveUp(): void;
   /** The watch is over. */
   close(): void;
 }
 
 export class Watch {
-  /** The id by which the replica knows the watch. */
+  /** The internal id of the watch at the replica. */
   inner = 0;
   readonly #id: number;
   readonly #request: WatchCreateRequest;
@@ -35,14 +38,14 @@ export class Watch {
   readonly #means: WatchMeans;
   #fromRevision: Revision = 0;
   #isCreated = false;
-  /** Does the replica know this watch? */
+  /** True while the watch is registered with the replica. */
   #isOpen = false;
-  /** The watch was cancelled, by the client or here. */
+  /** True once the watch has been canceled, by the client or by the server. */
   #isOver = false;
-  /** Events of a revision that did not come as a whole yet, and that revision. */
+  /** The buffered events of a revision that has not arrived completely yet, and that revision. */
   #held: EventDraft[] = [];
   #heldRevision: Revision = 0;
-  /** Was a fragment sent, and not yet the last one of its revision? */
+  /** True if a fragment has been sent and the last fragment of its revision has not. */
   #isInPieces = false;
 
   constructor(id: number, request: WatchCreateRequest, caller: Caller, means: WatchMeans) {
@@ -52,13 +55,13 @@ export class Watch {
     this.#means = means;
   }
 
-  /** True if everything that has arrived is sent. */
+  /** True if everything that has arrived has been sent. */
   get isWhole(): boolean {
     return this.#isOpen && this.#held.length === 0 && !this.#isInPieces;
   }
 
   /**
-   * Does the client ask for revision 1? In etcd that is the empty store, which counts as compacted as soon as
+   * True if the client requested revision 1. In etcd that is the empty store, which counts as compacted as soon as
    * anything is.
    */
   get #isFromTheStart(): boolean {
@@ -66,8 +69,8 @@ export class Watch {
   }
 
   /**
-   * May the client be told of progress through this revision? It resumes after the revision that it was last told, which
-   * must not bring it events from before the start that it asked for.
+   * True if progress through this revision may be reported to the client. A client resumes after the last revision
+   * reported to it, and must not thereby receive events from before its requested start.
    */
   hasStartedBy(revision: Revision): boolean {
     return this.#fromRevision <= revision + 1;
@@ -83,7 +86,7 @@ export class Watch {
     this.begin(this.#caller.ports.replica.status().revision + 1);
   }
 
-  /** The client does not want it any more. It may say so before the watch has begun. */
+  /** Cancels the watch at the client's request, which may arrive before the watch has started. */
   cancel(): void {
     this.#sayCreated(null);
     this.#isOver = true;
@@ -103,16 +106,14 @@ export class Watch {
     }
   }
 
-  /**
-   * A watch without a first revision begins after the revision of this answer. Clients resume it from there.
-   */
+  /** A watch without a start revision begins after the revision of this response. Clients resume it from there. */
   #sayCreated(revision: Revision | null): void {
     if (this.#isCreated) return;
     this.#isCreated = true;
     this.#means.answer({ revision, watch_id: this.#id, created: true });
   }
 
-  /** A revision is sent as a whole, unless the client takes fragments. */
+  /** A revision is sent in one response, unless the client accepts fragments. */
   #onEvents({ events, revision, more }: Told<'events'>): void {
     const { filters, fragment } = this.#request;
     for (const event of events)
@@ -131,7 +132,7 @@ export class Watch {
   }
 
   /**
-   * The rest of a revision may not concern this watch. Then only this message says that the revision is
+   * The rest of a revision may not concern this watch. In that case only this message signals that the revision is
    * complete.
    */
   #onProgress({ revision, behind }: Told<'progress'>): void {
@@ -159,7 +160,7 @@ export class Watch {
       case 'KVD_BAD_REQUEST':
         return this.#sayCanceled(statusOf(ending, this.#caller.token).message);
       default:
-        // No leader could say which revision is now.
+        // There was no leader to determine the current revision, so start from the local one.
         if (isFirst && this.#fromRevision === 0) return this.beginHere();
         return this.#means.giveUp();
     }
@@ -176,7 +177,7 @@ export class Watch {
       this.begin(revision + 1);
     } catch (error) {
       if (this.#isOver) return;
-      // Clients retry at the revision that they are told, so it has to be the next one: this one would be refused again.
+      // Clients retry at the reported revision, so it has to be the next one: this one would be rejected again.
       if (isStatus(error, 'compacted')) this.#sayCompacted(revision + 1);
       else if (error instanceof StatusError && error.refusal !== null) this.#sayCanceled(error.message);
       else this.#means.giveUp();

@@ -1,6 +1,6 @@
 /**
- * Keeps an archive up to date: reads the log of one replica after the other, and takes new bases. What it knows is in the
- * folder, so it can be killed at any time.
+ * Continuous archiving for point-in-time recovery: streams the log from a replica, fails over to another when needed,
+ * and takes new base snapshots. All state is in the archive directory, so the process can be killed at any time.
  */
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
@@ -14,20 +14,23 @@ import { LogWriter } from './log-writer.js';
 import type { ArchiveFacts } from './metrics-port.js';
 import { type Source, Sources } from './sources.js';
 
-/** A replica that sends nothing for this long, not even that nothing is missing, is left for another one. */
+/**
+ * Idle timeout. If a replica sends nothing for this long, not even a `complete` item, the follower switches to another
+ * replica.
+ */
 const SILENT_MS = 20_000;
 const RETRY_MS = 1_000;
 const KEEP_UP_MS = 60_000;
 /**
- * How long the archive waits for a replica that does not answer, if only that one may still have slots that
- * the others have cut. The others go on cutting, so a longer wait may make the gap wider.
+ * How long to wait for an unreachable replica if it is the only one that may still have slots that the others have
+ * truncated. The others keep truncating, so a longer wait may widen the gap.
  */
 const GAP_PATIENCE_MS = 20_000;
 /** A log of this size is replayed within a minute or two. */
 const LOG_BYTES_MIN = 128 * 1024 * 1024;
-/** Time between two attempts to take a base. */
+/** Interval between attempts to take a base snapshot. */
 const BASE_PAUSE_MS = 30_000;
-/** How often to look whether the log has reached a new base. */
+/** How often to check whether the archived log has reached a new base snapshot. */
 const BASE_POLL_MS = 100;
 
 const OLD = 'it runs a release of kvd before 0.3.0, which cannot be archived';
@@ -37,7 +40,7 @@ export type Tell = (event: string, fields: JsonFields, words: string) => Promise
 export interface FollowerOptions extends Reach {
   readonly signal: AbortSignal;
   readonly tell: Tell;
-  /** Moments older than this may be forgotten. */
+  /** Retention period: recovery points older than this may be deleted. */
   readonly keepMs: number;
 }
 
@@ -47,18 +50,18 @@ export class Follower {
   readonly #options: FollowerOptions;
   readonly #sources: Sources;
   readonly #log: LogWriter;
-  /** The base of the present stretch. */
+  /** The latest base snapshot of the current stretch (a range of the log without gaps). */
   #base: Base | null;
   #isTakingBase = false;
-  /** When the next base may be tried. */
+  /** The earliest time for the next attempt to take a base snapshot. */
   #nextBaseMs = 0;
   #clusterId: string;
   #trouble = '';
-  /** Was the user told of a replica since there was trouble? */
+  /** True if the `following` event has been reported since the last failure. */
   #isFollowing = false;
   #gaps = 0;
   #cutSinceMs: number | null = null;
-  /** Since when there is nothing to restore, in the present stretch. */
+  /** The time since which the current stretch has had no base snapshot, and so nothing to restore. */
   #withoutBaseMs = Date.now();
   #keepingUp: Promise<void> | null = null;
   #keptUpMs = Number.NEGATIVE_INFINITY;
@@ -80,7 +83,7 @@ export class Follower {
     this.#base = stretch?.bases.at(-1) ?? null;
   }
 
-  /** Looks at what the archive has. The caller holds the lock. */
+  /** Reads the current state of the archive. The caller must hold the lock. */
   static async open(store: Store, folder: ArchiveFolder, options: FollowerOptions): Promise<Follower> {
     await folder.tidy();
     const clusterId = (await folder.clusterId()) ?? '';
@@ -100,7 +103,10 @@ export class Follower {
     };
   }
 
-  /** Resolves when the signal fires. @throws CliError refused: the replicas are of another cluster */
+  /**
+   * Resolves when the signal aborts.
+   * @throws CliError refused: the replicas belong to another cluster
+   */
   async run(): Promise<void> {
     const { signal } = this.#options;
     while (!signal.aborted) {
@@ -136,7 +142,9 @@ export class Follower {
       );
   }
 
-  /** `silent`: who did not answer, and may still have what is missing. */
+  /**
+   * Records a gap in the log. `silent` lists the replicas that did not respond and may still have the missing slots.
+   */
   async #leaveGap(silent: readonly string[]): Promise<void> {
     const { next } = this.#log;
     this.#log.next = null;
@@ -151,7 +159,7 @@ export class Follower {
     await this.#options.tell('gap', { slot: next, silent }, words);
   }
 
-  /** Reads the log of a replica until it ends, or until the replica seems to be cut off. */
+  /** Streams the log of a replica until the stream ends or the replica appears to be partitioned. */
   async #follow(source: Source): Promise<void> {
     const { timeoutMs, tls, signal } = this.#options;
     const silent = new AbortController();
@@ -175,10 +183,10 @@ export class Follower {
       throw new Error('it ended the log');
     } catch (error) {
       if (signal.aborted) return;
-      // What was gathered stays in memory. Nothing more is read until there is room on the disk.
+      // Buffered entries stay in memory. Nothing more is read until the disk has free space.
       if (isOfDisk(error)) return await this.#wait(`${this.#folder.path}: ${reasonOf(error)}`);
       this.#sources.failed(source.address);
-      // The cluster may be lost, and this process soon, too.
+      // Flush now: the cluster may be lost, and this process may be next.
       await this.#log.save().catch(() => undefined);
       const isOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
       const why = isOld ? OLD : reasonOf(silent.signal.aborted ? silent.signal.reason : error);
@@ -229,7 +237,7 @@ export class Follower {
     this.#nextBaseMs = 0;
   }
 
-  /** Takes a new base, beside the log that goes on. */
+  /** Takes a new base snapshot while log streaming continues. */
   async #takeBase({ address }: Source, why: string): Promise<void> {
     const { signal, tell } = this.#options;
     const [store, log] = [this.#store, this.#log];
@@ -243,7 +251,7 @@ export class Follower {
         await file.write(bytes);
       }
       const { appliedThrough: slot } = decoder.finish().header.head;
-      // Waits until the log reaches the base. A base beyond its end would look like a gap.
+      // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
       if (slot + 1 < log.first) throw unavailable('the log began anew meanwhile');
       const name = store.baseName(slot);
@@ -275,15 +283,18 @@ export class Follower {
   }
 }
 
-/** Did the disk of the archive fail? Errors of the network come as those of kvctl. */
+/** Returns true for an error of the archive's disk. Network errors arrive wrapped in kvctl's own errors. */
 function isOfDisk(error: unknown): boolean {
   return error instanceof Error && 'syscall' in error;
 }
 
-/** Why a new base is needed; empty: it is not. `version` is that of the replica, `logBytes` count since the last base. */
+/**
+ * Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version;
+ * `logBytes` is the size of the log since the last snapshot.
+ */
 function whyNewBase(last: Base | null, version: string, logBytes: number): string {
   if (last === null) return 'the log begins here';
-  // Corrected code may make another state of the same log.
+  // A release with a bug fix may compute a different state from the same log.
   if (last.version !== version) return `kvd ${version} goes on after ${last.version}`;
   return logBytes > Math.max(LOG_BYTES_MIN, last.bytes) ? 'it is cheaper than to replay the log' : '';
 }

@@ -1,27 +1,27 @@
-/** Gathers what was chosen, and writes a part of the archive every few seconds. */
+/** Buffers chosen log entries and writes them to the archive as a part (a log segment) every few seconds. */
 import type { ArchiveFolder, PartBuilder, Progress, ReadItem, Stretch } from '@kvd/store';
 import type { Store } from '../backup/with-store.js';
 
-/** How often a part is written. At most so much of the latest changes is missing from the archive. */
+/** How often a part is written. This bounds how much of the latest changes can be missing from the archive. */
 const PART_MS = 3_000;
-/** A part ends at a slot whose state hash is known, unless that takes too long. */
+/** A part normally ends at a slot whose state hash is known. After this long it is written without one. */
 const PART_MS_MAX = 5_000;
 const PART_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
-  /** The next slot; null: any, because a new stretch begins. */
+  /** The next expected slot. Null if any slot is acceptable because a new stretch begins. */
   next: number | null;
-  /** The first slot of the present stretch. */
+  /** The first slot of the current stretch. */
   first: number;
-  /** The last slot on the disk of the archive. */
+  /** The last slot written to the archive's disk. */
   savedThrough = 0;
-  /** Everything that was chosen until then is on the disk of the archive. */
+  /** Everything chosen up to this point is on the archive's disk. */
   progress: Progress | null;
-  /** Bytes of the log since the last base. */
+  /** Size of the log since the last base snapshot, in bytes. */
   bytes: number;
   #part: PartBuilder | null = null;
   #partSinceMs = 0;
-  /** Is the state after the last entry known? */
+  /** True if the state hash after the last entry is known. */
   #isMarked = false;
   #completeMs = 0;
   #revision = 0;
@@ -29,7 +29,7 @@ export class LogWriter {
   constructor(
     private readonly store: Store,
     private readonly folder: ArchiveFolder,
-    /** Where the archive ends; null: it is new. */
+    /** The last stretch of the archive, or null for a new archive. */
     stretch: Stretch | null,
     progress: Progress | null,
   ) {
@@ -42,7 +42,7 @@ export class LogWriter {
     this.progress = progress;
   }
 
-  /** Takes what a replica sent. Resolves when there is room for more. */
+  /** Consumes one item of a replica's log stream. Resolves when the writer is ready for more (backpressure). */
   async take(read: ReadItem): Promise<void> {
     const { item } = read;
     switch (item.type) {
@@ -82,7 +82,7 @@ export class LogWriter {
     }
   }
 
-  /** Writes what was gathered. */
+  /** Flushes the buffered entries. */
   async save(): Promise<void> {
     const part = this.#part;
     if (part === null || part.isEmpty) return;

@@ -1,15 +1,15 @@
-/** Tells Prometheus how an archive does: GET /metrics on a port of its own. */
+/** Serves the archive's Prometheus metrics at GET /metrics on a dedicated port. */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { reasonOf, usage } from '../errors.js';
 
 export interface ArchiveFacts {
-  /** How old the newest moment is that can be brought back. */
+  /** Archive lag: the age of the newest point in time that can be restored. */
   readonly behindMs: number;
   readonly revision: number;
   /** Gaps since the start of this process. */
   readonly gaps: number;
-  /** When the last base was taken, by the wall clock; 0: there is none. */
+  /** Wall-clock time of the last base snapshot, or 0 if there is none. */
   readonly baseMs: number;
 }
 
@@ -18,7 +18,10 @@ export interface HostPort {
   readonly port: number;
 }
 
-/** Reads `PORT`, which means this machine alone, or `HOST:PORT`. @throws CliError usage */
+/**
+ * Parses `HOST:PORT`, or `PORT` for the loopback interface.
+ * @throws CliError usage
+ */
 export function parseMetricsAddress(given: string): HostPort {
   const [, host = '127.0.0.1', digits = ''] = /^(?:\[?([^\s/[\]]+)\]?:)?(\d{1,5})$/.exec(given) ?? [];
   const port = Number(digits);
@@ -26,7 +29,10 @@ export function parseMetricsAddress(given: string): HostPort {
   throw usage(`--metrics: '${given}' is no PORT or HOST:PORT`);
 }
 
-/** Returns what closes the port. @throws CliError usage when it cannot be bound */
+/**
+ * Returns a function that closes the listener.
+ * @throws CliError usage if the port cannot be bound
+ */
 export async function serveMetrics(where: HostPort, read: () => ArchiveFacts): Promise<() => void> {
   const server = createServer((request, response) => {
     request.resume();

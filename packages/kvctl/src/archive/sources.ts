@@ -1,4 +1,4 @@
-/** Finds the replica whose log an archive reads, as leaders and members change. */
+/** Selects the replica from which an archive streams the log, following leader and membership changes. */
 import { askReplicas, numberOf, type Reach, type ReplicaReport, textOf } from '../replicas.js';
 
 export interface Source {
@@ -6,24 +6,24 @@ export interface Source {
   readonly clusterId: string;
 }
 
-/** Why no replica can be read now, or the one to read. */
+/** The replica to read from, or the reason that none is usable now. */
 export type Found =
   | { readonly type: 'source'; readonly source: Source }
   /**
-   * All replicas that answer have cut their logs above the slot. `missing`: members that did not answer, and
+   * Every reachable replica has truncated its log past the slot. `missing` lists the members that did not respond and
    * may still have it.
    */
   | { readonly type: 'cut'; readonly source: Source; readonly missing: readonly string[] }
   | { readonly type: 'nobody'; readonly reason: string };
 
-/** Replicas that failed go to the end for this long. */
+/** A replica that failed is ranked last for this long. */
 const SHUNNED_MS = 30_000;
-/** A few slots are always under way. */
+/** Tolerated lag: a few slots are always in flight. */
 const BEHIND_SLOTS = 1_000;
 
 export class Sources {
   readonly #options: Reach;
-  /** The members as they were last seen. They are asked when none of the endpoints answers. */
+  /** The last known members. They are contacted when none of the endpoints responds. */
   #members: readonly string[] = [];
   readonly #failedMs = new Map<string, number>();
 
@@ -36,8 +36,8 @@ export class Sources {
   }
 
   /**
-   * Followers come first, to spare the leader. `slot`: the first one that is wanted; null: any. `clusterId`: replicas of
-   * another one do not count as long as one of this cluster answers; empty: any.
+   * Prefers followers, to keep load off the leader. `slot` is the first slot needed, or null for any. Replicas of a
+   * cluster other than `clusterId` are ignored as long as one replica of that cluster responds; '' matches any cluster.
    */
   async find(slot: number | null, clusterId: string): Promise<Found> {
     const { endpoints, timeoutMs, tls } = this.#options;
@@ -50,7 +50,7 @@ export class Sources {
     const newest = Math.max(0, ...own.map((report) => numberOf(report, 'chosenThrough')));
     const rankOf = (report: ReplicaReport): number => this.#rank(report, newest);
     const usable = (own.length > 0 ? own : withState).sort((a, b) => rankOf(a) - rankOf(b));
-    // A removed or late replica has not cut the slot only because it never had it.
+    // A removed or lagging replica may not have truncated the slot only because it never had it.
     const reaches = (report: ReplicaReport): boolean =>
       slot === null || numberOf(report, 'chosenThrough') >= Math.min(slot, newest);
     const whole = usable.filter(

@@ -1,4 +1,4 @@
-/** Asks a replica for a backup (GET /v1/snapshot) or its log (GET /v1/log), and yields the bytes as they arrive. */
+/** Streams a backup (GET /v1/snapshot) or the log (GET /v1/log) from a replica. */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { errorMessage, readErrorJson, whyNoKvd } from '@kvd/protocol';
 import { once } from 'node:events';
@@ -9,15 +9,15 @@ import { bodyOf, fieldsIn, notKvd, openRequest } from '../http.js';
 export interface FetchOptions {
   /** Time for the replica to catch up with the cluster. */
   readonly timeoutMs: number;
-  /** Ends the transfer. */
+  /** Aborts the transfer. */
   readonly signal: AbortSignal;
-  /** Asks by TLS. Null: plainly. */
+  /** Used to connect with TLS. Null for plaintext. */
   readonly tls: TlsDialler | null;
 }
 
 /**
- * The answer may take this many times `timeoutMs`: the replica asks the leader, catches up, and waits for its
- * disk.
+ * The response may take this many times `timeoutMs` to start: the replica queries the leader, catches up, and waits for
+ * its disk.
  */
 const BEGIN_FACTOR = 3;
 const BEGIN_GRACE_MS = 1_000;
@@ -26,8 +26,8 @@ const STALL_MS = 30_000;
 const BYTES_TYPE = 'application/octet-stream';
 
 /**
- * Yields the whole answer, or throws, perhaps in its middle.
- * @throws KvdError when the replica refuses; CliError unavailable when it does not answer to the end
+ * Yields the whole response body or throws, possibly after part of it.
+ * @throws KvdError if the replica rejects the request; CliError unavailable if the response is missing or incomplete
  */
 export async function* fetchBytes(
   address: string,
@@ -68,6 +68,6 @@ export async function* fetchBytes(
 async function refusalOf(response: IncomingMessage, address: string): Promise<Error> {
   const error = readErrorJson(fieldsIn(await bodyOf(response).catch(() => '')));
   if (error !== null) return new KvdError(error.code, `${address}: ${error.message}`, 'not-done');
-  // This is no kvd, or one too old to have snapshots.
+  // The server is not kvd, or is too old to serve snapshots.
   return new Error(notKvd({ status: response.statusCode ?? 0 }));
 }

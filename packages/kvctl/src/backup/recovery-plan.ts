@@ -1,6 +1,6 @@
 /**
- * Formats the plan of a recovery: which replicas are left, what is proven, what may be lost, what is kept. Programs rely on
- * the fields of its JSON: add to them, change none. Pure.
+ * Formats a disaster recovery plan: the surviving replicas, what is proven chosen, what may be lost, and what is kept.
+ * Programs depend on the JSON fields, so add new ones but never change existing ones. Pure.
  */
 import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
 import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/store';
@@ -9,7 +9,7 @@ import { timeOf } from '../io/entries.js';
 import { tableOf } from '../io/fitted-table.js';
 import { skipOptions, skippedJson, skippedText } from './skipped-commands.js';
 
-/** Longer lists are cut. -o json has all of them. */
+/** Longer lists are truncated. -o json prints them in full. */
 const COMMANDS_SHOWN = 5;
 const SLOTS_SHOWN = 50;
 const LOST_KEYS_SHOWN = 20;
@@ -28,7 +28,7 @@ export function planText(plan: RecoveryPlan): string {
   return parts.join('\n');
 }
 
-/** Says in sentences what may be lost. Empty when nothing can be. */
+/** Describes what may be lost. Empty if nothing can be lost. */
 export function missingText(plan: RecoveryPlan): string[] {
   const { unseen, outOfReach, voters, slots, recovered, salvaged } = plan;
   const lines = skippedText(plan.skipped);
@@ -62,7 +62,7 @@ export function missingText(plan: RecoveryPlan): string[] {
   return lines;
 }
 
-/** A whole state is used before a damaged one, even if it is older. Says how to see the damaged one. */
+/** An intact state is preferred to a damaged one, even if it is older. Explains how to salvage the damaged one. */
 function moreToSalvage({ directories, recovered }: RecoveryPlan): string[] {
   if (recovered === null) return [];
   return directories
@@ -229,7 +229,7 @@ export function planJson(plan: RecoveryPlan): JsonFields {
   };
 }
 
-/** The number of slots in a range. Null when it has no end. */
+/** The number of slots in a range, or null if it is unbounded. */
 function countOf({ first, last }: SlotRange): number | null {
   return last === null ? null : last - first + 1;
 }

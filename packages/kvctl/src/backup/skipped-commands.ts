@@ -1,10 +1,10 @@
-/** Reads `kvctl recover --skip`, and formats what a recovery skips. Pure. */
+/** Parses `kvctl recover --skip` and formats the commands that a recovery skips. Pure. */
 import { applyErrorText, loggedCommandText } from '@kvd/health';
 import type { JsonFields } from '@kvd/protocol';
 import type { SkippedCommand, SkipRequest } from '@kvd/store';
 import { usage } from '../errors.js';
 
-/** Longer lists are cut. -o json has all of them. */
+/** Longer lists are truncated. -o json prints them in full. */
 const SKIPPED_SHOWN = 20;
 
 /** @throws CliError usage */
@@ -25,7 +25,7 @@ export function skipOptions(skipped: readonly SkippedCommand[]): string {
   return [...named, ...(isLong ? ['failing'] : [])].map((name) => ` --skip ${name}`).join('');
 }
 
-/** One line for each skipped command, and what the operator must do so that it does not come again. */
+/** One line per skipped command, followed by what the operator must do to prevent it from being proposed again. */
 export function skippedText(skipped: readonly SkippedCommand[]): string[] {
   const lines = skipped.slice(0, SKIPPED_SHOWN).map((each) => {
     const { command, failure, isRequested } = each;

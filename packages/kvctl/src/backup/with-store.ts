@@ -1,4 +1,7 @@
-/** What the commands for backups, archives and recovery share: the store, and telling of a new cluster. */
+/**
+ * Helpers shared by the backup, archive and recovery commands: loading the store package and printing a restored
+ * cluster.
+ */
 import type { JsonFields } from '@kvd/protocol';
 import type * as StoreModule from '@kvd/store';
 import type { SeededCluster } from '@kvd/store';
@@ -8,9 +11,9 @@ import { CliError, EXIT } from '../errors.js';
 export type Store = typeof StoreModule;
 
 /**
- * Loads the store only now, because it brings LevelDB along. Its errors become refusals, exit 4.
+ * Loads the store package lazily, because it pulls in LevelDB. Its errors are converted to refusals (exit code 4).
  *
- * @param about the word in their codes. Default: what kind of file the error is about.
+ * @param about the middle word of the error codes. Defaults to the kind of file that the error concerns.
  */
 export async function withStore<T>(work: (store: Store) => Promise<T>, about?: string): Promise<T> {
   const store = await import('@kvd/store');
@@ -29,7 +32,10 @@ export async function withStore<T>(work: (store: Store) => Promise<T>, about?: s
   }
 }
 
-/** Prints a cluster that was restored, and how its replicas are started. `fields` and `lines` say from what. */
+/**
+ * Prints a restored cluster and the commands that start its replicas. `fields` and `lines` describe what it was
+ * restored from.
+ */
 export function tellRestored(
   { out }: Context,
   cluster: SeededCluster,

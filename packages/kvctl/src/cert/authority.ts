@@ -1,8 +1,8 @@
 /**
- * A CA: signs certificates of hosts and clients, and renews them and itself. Knows no files.
+ * A certificate authority (CA): issues host and client certificates, and renews them and its own. Does no file I/O.
  *
- * A renewed CA keeps its name and its key. Certificates that it signed before are therefore valid under the new
- * certificate of the CA, and new ones under the old, until that ends. Nothing has to change everywhere at once.
+ * A renewed CA keeps its name and key. Certificates signed earlier are therefore valid under the new CA certificate,
+ * and new ones under the old CA certificate until it expires, so the change can be rolled out gradually.
  */
 import './reflect.js';
 import {
@@ -27,13 +27,13 @@ import type { Host } from './names.js';
 
 const CA_DAYS = 3_650;
 /**
- * A CA is renewed in its last two years. Other certificates live one year at most, so somebody renews them, and
- * with them the CA, at least a year before the old certificate of the CA ends.
+ * A CA is renewed during its last two years. Other certificates are valid for at most one year, so renewing them also
+ * renews the CA at least a year before its old certificate expires.
  */
 const CA_RENEWAL_MS = 730 * DAY_MS;
 /**
- * Certificates of replicas and of the CA begin in the past, because clocks of other machines may be behind. Those of
- * clients do not: one from before its name was revoked does not count.
+ * Replica and CA certificates are backdated to tolerate clock skew. Client certificates are not, because one dated
+ * before the revocation of its name is rejected.
  */
 const BACKDATED_MS = 3_600_000;
 
@@ -52,7 +52,7 @@ interface Signer {
 
 export interface Life {
   readonly nowMs: number;
-  /** The life of a certificate. It ends earlier if its CA does. */
+  /** Validity period of the certificate, capped at the expiry of the CA. */
   readonly days: number;
 }
 
@@ -62,7 +62,7 @@ export class Authority {
     private readonly signer: Signer,
   ) {}
 
-  /** Makes the CA of `key`. The name follows from the key, so that a lost certificate of a CA can be made again. */
+  /** Creates the CA for `key`. Its name is derived from the key, so a lost CA certificate can be recreated. */
   static async create(key: KeyObject, nowMs: number): Promise<Authority> {
     const publicKey = createPublicKey(key);
     const id = createHash('sha256').update(spkiOf(publicKey)).digest('hex').slice(0, 8);
@@ -93,7 +93,7 @@ export class Authority {
     return this.endMs - nowMs < CA_RENEWAL_MS;
   }
 
-  /** False when another CA signed the certificate of this one, and has to renew it. */
+  /** False for an intermediate CA, whose certificate must be renewed by the CA that signed it. */
   get isSelfSigned(): boolean {
     return this.hasIssued(this.certificate);
   }
@@ -102,7 +102,7 @@ export class Authority {
     return certificate.checkIssued(this.certificate) && certificate.verify(this.certificate.publicKey);
   }
 
-  /** Returns this CA with a certificate that ends later. */
+  /** Returns this CA with a certificate that expires later. */
   async renewed(nowMs: number): Promise<Authority> {
     const { certificate, signer } = this;
     return new Authority(
@@ -111,7 +111,10 @@ export class Authority {
     );
   }
 
-  /** Hosts are servers, and clients of each other. `also` are more names of the same host. */
+  /**
+   * A host certificate is valid for both server and client authentication, because replicas connect to each other.
+   * `also` lists alternative names of the host.
+   */
   issueForHost(
     host: Host,
     also: readonly Host[],
@@ -124,13 +127,16 @@ export class Authority {
     return this.#issue(host.name, sans, usages, publicKey, life);
   }
 
-  /** The certificate names no host and is for clients only, so that its owner cannot pass for a replica. */
+  /**
+   * The certificate names no host and is valid for client authentication only, so its holder cannot impersonate a
+   * replica.
+   */
   issueForClient(client: string, publicKey: KeyObject, life: Life): Promise<X509Certificate> {
     const names: JsonGeneralNames = [{ type: 'url', value: `urn:kvd:client:${client}` }];
     return this.#issue(client, names, [ExtendedKeyUsage.clientAuth], publicKey, life);
   }
 
-  /** Issues a certificate like `old`, for the same names, that ends later. */
+  /** Reissues `old` for the same names with a later expiry. */
   issueAgain(old: X509Certificate, publicKey: KeyObject, life: Life): Promise<X509Certificate> {
     return this.#signAgain(old, publicKey, life.nowMs, this.#endOfLife(life));
   }
@@ -143,7 +149,8 @@ export class Authority {
     life: Life,
   ): Promise<X509Certificate> {
     return sign(this.signer, this.#issuer, {
-      // A common name has 64 characters at most. Longer hosts are only in the subjectAltName, which is what counts.
+      // A common name is limited to 64 characters. A longer host name appears in full only in the subjectAltName, which
+      // is what is verified.
       subject: [{ CN: [commonName.slice(0, 64)] }],
       publicKey,
       extensions: [
@@ -187,7 +194,7 @@ interface Issuer {
 }
 
 interface Contents extends Issuer {
-  /** Without the identifiers of keys. */
+  /** Excludes the key identifier extensions. */
   readonly extensions: readonly Extension[];
   readonly nowMs: number;
   readonly untilMs: number;

@@ -1,4 +1,4 @@
-/** Says in words and in JSON what is in a certificate. */
+/** Describes the contents of a certificate as text and as JSON. */
 import { commonNameIn, isForServers, namesIn } from '@kvd/protocol';
 import type { X509Certificate } from 'node:crypto';
 import { isIPv6 } from 'node:net';
@@ -9,16 +9,16 @@ import { shortIPv6 } from './names.js';
 export const DAY_MS = 86_400_000;
 
 export interface CertificateFacts {
-  /** A certificate for clients only is a client's. All others are of hosts, unless they are of a CA. */
+  /** 'ca' for a CA certificate, 'client' for one that is valid for client authentication only, otherwise 'host'. */
   readonly kind: 'ca' | 'host' | 'client';
-  /** The common name of the owner, or all that is known of it. */
+  /** The subject's common name, or its full distinguished name if it has none. */
   readonly subject: string;
-  /** All names of the owner: of hosts their names and addresses. */
+  /** The subject alternative names: for a host, its DNS names and IP addresses. */
   readonly names: readonly string[];
   readonly issuer: string;
   readonly notBefore: string;
   readonly notAfter: string;
-  /** Whole days until the certificate ends; below 0 when it has ended. */
+  /** Whole days until the certificate expires; negative once it has expired. */
   readonly daysLeft: number;
   /** False before notBefore and after notAfter. */
   readonly valid: boolean;
@@ -43,18 +43,18 @@ export function factsOf(certificate: X509Certificate, nowMs: number): Certificat
   };
 }
 
-/** When a certificate ends, in ms since 1970. */
+/** Expiry time of a certificate, in ms since 1970. */
 export function endOf({ validTo }: X509Certificate): number {
   return Date.parse(validTo);
 }
 
-/** For whom a certificate is, as 'host a, 127.0.0.1'. */
+/** Formats the subject of a certificate, as in 'host a, 127.0.0.1'. */
 export function ownerText({ kind, subject, names }: CertificateFacts): string {
   if (kind === 'ca') return `CA ${subject}`;
   return `${kind} ${kind === 'host' && names.length > 0 ? names.join(', ') : subject}`;
 }
 
-/** Until when a certificate is valid, as '2027-01-31 09:30 UTC, 41 days left'. */
+/** Formats the expiry of a certificate, as in '2027-01-31 09:30 UTC, 41 days left'. */
 export function endText({ notBefore, notAfter, valid }: CertificateFacts, nowMs: number): string {
   const leftMs = Date.parse(notAfter) - nowMs;
   const what =

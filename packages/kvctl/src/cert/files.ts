@@ -1,6 +1,6 @@
 /**
- * The directory of a CA: ca.pem and ca.key, and NAME.pem and NAME.key of each host and client. Files appear
- * whole or not at all. Only the owner may read keys.
+ * The certificate directory of a CA: ca.pem and ca.key, plus NAME.pem and NAME.key for each host and client. Files are
+ * written atomically. Keys are readable by their owner only.
  */
 import { certificatesIn } from '@kvd/protocol';
 import { createPrivateKey, generateKeyPairSync, type KeyObject, X509Certificate } from 'node:crypto';
@@ -15,13 +15,13 @@ export const CA = 'ca';
 const KEY_MODE = 0o600;
 const CERTIFICATE_MODE = 0o644;
 
-/** Its library takes long to load. */
+/** Imported lazily, because the X.509 library is slow to load. */
 const signing = () => import('./authority.js');
 
 export class CertificateFiles {
   constructor(readonly dir: string) {}
 
-  /** Makes a CA. If a crash has left its key, the CA gets that key. */
+  /** Creates a CA. Reuses the key if a crash left one behind. */
   async createAuthority(nowMs: number): Promise<Authority> {
     const key = this.readKey(CA) ?? (await this.createKey(CA, false));
     const authority = await (await signing()).Authority.create(key, nowMs);
@@ -29,7 +29,7 @@ export class CertificateFiles {
     return authority;
   }
 
-  /** @throws CliError refused when there is no CA with its key */
+  /** @throws CliError refused if the CA certificate or its key is missing */
   async openAuthority(): Promise<Authority> {
     const file = this.certificateFile(CA);
     if (!this.hasCertificate(CA)) throw refused(`${this.dir} has no CA: there is no ca.pem`);
@@ -53,7 +53,10 @@ export class CertificateFiles {
     return existsSync(this.certificateFile(name));
   }
 
-  /** The names of all certificates but that of the CA. @throws CliError refused when there is no such directory */
+  /**
+   * The names of all certificates except the CA's.
+   * @throws CliError refused if the directory does not exist
+   */
   names(): string[] {
     try {
       const files = readdirSync(this.dir).filter((file) => file.endsWith('.pem') && !file.startsWith('.'));
@@ -66,7 +69,7 @@ export class CertificateFiles {
     }
   }
 
-  /** Null when the file has no certificate that can be read. */
+  /** Returns null if the file has no readable certificate. */
   readCertificate(name: string): X509Certificate | null {
     const [pem] = certificatesIn(read(this.certificateFile(name)));
     try {
@@ -76,7 +79,10 @@ export class CertificateFiles {
     }
   }
 
-  /** Null when there is no key. @throws CliError refused when there is a file without one */
+  /**
+   * Returns null if the key file does not exist.
+   * @throws CliError refused if the file contains no key
+   */
   readKey(name: string): KeyObject | null {
     const file = this.keyFile(name);
     if (!existsSync(file)) return null;
@@ -99,7 +105,7 @@ export class CertificateFiles {
     await this.#write(this.certificateFile(name), certificate.toString(), overwrite, CERTIFICATE_MODE);
   }
 
-  /** Replaces the first certificate of a file. Others after it, as of a CA in between, stay. */
+  /** Replaces the first certificate in a file. Any that follow, such as that of an intermediate CA, are kept. */
   async replaceCertificate(name: string, certificate: X509Certificate): Promise<void> {
     const file = this.certificateFile(name);
     const text = read(file);

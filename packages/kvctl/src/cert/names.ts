@@ -1,13 +1,13 @@
-/** Reads for whom certificates are made: hosts of replicas, and clients. Pure. */
+/** Parses the subjects of certificates: replica hosts and client names. Pure. */
 import { isIP, isIPv6 } from 'node:net';
 import { domainToASCII } from 'node:url';
 import { usage } from '../errors.js';
 
 export interface Host {
-  /** The host as it was typed. Its files have this name. */
+  /** The host as the user typed it. Also the base name of its files. */
   readonly typed: string;
   readonly type: 'dns' | 'ip';
-  /** The host as certificates name it. */
+  /** The normalized form used in certificates. */
   readonly name: string;
 }
 
@@ -15,7 +15,7 @@ const HOST_LENGTH_MAX = 253;
 const LABEL = /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/;
 /** Limited by the common name of a certificate (RFC 5280, ub-common-name). */
 const CLIENT = /^[a-z0-9_][a-z0-9._@+-]{0,63}$/i;
-/** The addresses that stand for all of a machine's own. */
+/** The wildcard (unspecified) addresses. */
 const ANY = ['0.0.0.0', '::'];
 
 /** @throws CliError usage that says what is wrong with the host */
@@ -42,7 +42,7 @@ export function parseHost(option: string, given: string): Host {
   return { typed, type: 'dns', name };
 }
 
-/** @throws CliError usage for a name that cannot be that of a file and of a certificate */
+/** @throws CliError usage if the name is not valid both as a file name and as a certificate name */
 export function parseClient(option: string, given: string): string {
   if (CLIENT.test(given)) return given;
   throw usage(

@@ -1,4 +1,5 @@
 /**
- * Loads what @peculiar/x509 needs before it is loaded itself. A file of its own keeps this order in a bundle.
+ * Loads the polyfill that must be in place before @peculiar/x509 is loaded. A separate module preserves that order in a
+ * bundle.
  */
 import 'reflect-metadata';

@@ -1,8 +1,9 @@
 /**
- * Every command of kvctl, in the order in which --help lists them.
+ * The table of all kvctl commands, in the order in which --help lists them.
  *
  * To add a command:
- * 1. Add its row to a table in ../commands, or a new table here. What takes long to load is imported when it runs.
+ * 1. Add its row to a table in ../commands, or add a new table here. Import slow-loading modules only when the command
+ *   runs.
  * 2. Describe it in docs/KVCTL.md.
  * 3. Add rows for its options to test/options.test.ts, which fails without them.
  */
@@ -78,7 +79,7 @@ export const COMMANDS: Rows = {
   }),
 };
 
-/** What commands with the same first word are for. */
+/** Help text for each command group (commands with the same first word). */
 export const GROUPS: Readonly<Record<string, string>> = {
   lease: 'grant, renew, show and revoke leases',
   journal: 'append to ordered logs, and read and trim them',
@@ -95,7 +96,7 @@ export const GROUPS: Readonly<Record<string, string>> = {
   recover: 'rebuild a cluster that lost its majority',
 };
 
-/** `kvctl chaos` is the name of `kvctl chaos show`, too. */
+/** Commands by name. A default command is also listed under its group: `kvctl chaos` is `kvctl chaos show`. */
 const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyRow]> = new Map(
   Object.entries(COMMANDS).flatMap(([words, row]) =>
     [commandName(words), ...(row.isDefault ? [words.split(' ', 1)[0] ?? ''] : [])].map((name) => [
@@ -108,6 +109,6 @@ const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyRow]> = new Map
 /** The names of all commands, of one or two words. */
 export const COMMAND_NAMES: readonly string[] = [...ROWS.keys()];
 
-/** The words and the row of a command. */
+/** Returns the usage string and the table row of a command. */
 export const commandNamed = (name: string): readonly [words: string, row: AnyRow] | undefined =>
   ROWS.get(name);

@@ -1,7 +1,6 @@
 /**
- * Scripts that complete words of kvctl in the user's shell. They ask the kvctl that is being typed, as in
- * `bin/kvctl get gr`, so it need not be on the PATH. After a key that ends with a slash the next word does not
- * begin yet.
+ * Tab completion scripts for the user's shell. They invoke the kvctl named on the command line, as in `bin/kvctl get
+ * gr`, so it need not be on the PATH. No space is appended after a key that ends with a slash.
  */
 const bash = `# To complete words of kvctl now and later: kvctl completion bash >> ~/.bashrc
 # It asks kvctl --get-yargs-completions WORD… for them.

@@ -1,6 +1,6 @@
 /**
- * Completes at TAB. Keys of the cluster are completed as a shell completes file names, in `kvctl shell` and in the user's own
- * shell. `kvctl shell` completes operations and commands, too.
+ * Tab completion. Keys are completed the way a shell completes file names, both in `kvctl shell` and in the user's own
+ * shell. `kvctl shell` also completes operations and commands.
  */
 import type { KvdClient, ScanOptions } from '@kvd/client';
 import { prefixEnd } from '@kvd/protocol';
@@ -29,10 +29,10 @@ export function isBeforeKey(words: readonly string[]): boolean {
 }
 
 /**
- * Returns the keys that begin as typed, each cut after the next slash, because a million keys may follow it.
- * Keys are written in `encoding`. Keys with control characters cannot be typed and are left out.
+ * Returns the keys that start with `typed`, each truncated after the next slash, because a million keys may share that
+ * prefix. Keys are formatted in `encoding`. Keys with control characters cannot be typed and are omitted.
  *
- * @throws CliError usage when `typed` is not valid in `encoding`
+ * @throws CliError usage if `typed` is not valid in `encoding`
  */
 export async function completeKeys(client: KvdClient, typed: string, encoding: Encoding): Promise<string[]> {
   // In base64 the first characters depend on the bytes that follow.
@@ -54,15 +54,15 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
   return found;
 }
 
-/** The names of operations, in capitals as in scripts. */
+/** Operation names, in upper case as in scripts. */
 export const OPERATION_NAMES = [...OPERATIONS.keys(), 'DEL'];
 const OWN_NAMES = ['COUNT', 'STATUS', 'HELP', 'EXIT', 'QUIT'];
 /** Commands that only make sense outside of the shell. */
 export const NOT_HERE = ['shell', 'completion'];
-/** Matches the last word of a line with its quotes. Its last quote may be open. */
+/** Matches the last word of a line, including its quotes. The final quote may be unterminated. */
 const LAST_WORD = /(?:"(?:\\.|[^"\\])*(?:"|$)|'[^']*(?:'|$)|\\.|[^\s'"\\])*$/;
 
-/** Returns what the last word may become, and the last word, as readline wants it. */
+/** Returns the completions and the last word, in the form that readline expects. */
 export async function completeLine(
   client: KvdClient,
   line: string,
@@ -83,7 +83,7 @@ export async function completeLine(
   return [keys.map((key) => quotedLike(typed, key)).filter((key) => key.startsWith(typed)), typed];
 }
 
-/** Null when a quote is open. */
+/** Returns null if a quote is unterminated. */
 function wordsOf(text: string): string[] | null {
   try {
     return splitWords(text);
@@ -93,7 +93,7 @@ function wordsOf(text: string): string[] | null {
   }
 }
 
-/** Quotes a key in the way in which `typed` began. A quote stays open when more may follow. */
+/** Quotes a key in the style that `typed` uses. The quote is left open if more may follow. */
 function quotedLike(typed: string, key: string): string {
   const isWhole = !key.endsWith('/');
   if (typed.startsWith('"')) return `"${key.replaceAll(/["\\$`]/g, '\\$&')}${isWhole ? '"' : ''}`;

@@ -1,6 +1,6 @@
 /**
- * Tells options from operands: keys, values, files, and the program to run. yargs takes every word that
- * begins with a dash for an option, so operands that begin with one are shielded from it. Pure.
+ * Separates options from operands (keys, values, files, and the program to run). yargs treats every word that begins
+ * with a dash as an option, so such operands are escaped ("shielded") before parsing. Pure.
  */
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
@@ -8,11 +8,11 @@ import { commandNamed } from './commands.js';
 import { VALUED } from './define/globals.js';
 import { commandLength, unknownOption } from './usage-errors.js';
 
-/** Shielded words begin with this character. No argument of a process can contain it. */
+/** The escape prefix of shielded words. No process argument can contain this character. */
 const SHIELD = '\0';
-/** The program to run is one word that begins with this. Its own words are joined by SHIELD. */
+/** The program to run is packed into one word with this prefix. Its arguments are joined by SHIELD. */
 const PROGRAM = SHIELD + SHIELD;
-/** Options of every command whose value is the next word. */
+/** Options common to all commands that take the next word as their value. */
 const WITH_VALUE = ['-e', '-o', '--output', '--dir', '--token-file', ...VALUED.map((name) => `--${name}`)];
 
 /** How many operands a command takes before the program that it runs; undefined when it runs none. */
@@ -23,7 +23,7 @@ function takesProgram(command: string): number | undefined {
 
 /** Matches an option of one letter with its value attached, as in -ojson. */
 const ATTACHED = /^(-[eo])([^=\s]\S*)$/;
-/** Matches a word that may be an option. PEM text, '- item' and -1.5 are none. */
+/** Matches a word that may be an option. PEM text, '- item' and -1.5 do not match. */
 const OPTION = /^--?[a-z][\w-]*(=|$)/i;
 /** Matches several letters after one dash. yargs would read -hello as five options, beginning with -h. */
 const SEVERAL_LETTERS = /^-[^-=][^=]/;
@@ -47,10 +47,10 @@ export function splitFlags(
 }
 
 /**
- * Shields every word that cannot be an option, and all words after '--'. unshield() gives the command the
- * words as they were typed. A program to run becomes one word.
+ * Escapes every word that cannot be an option, and all words after '--'. unshield() restores them for the command. A
+ * program to run is packed into one word.
  *
- * @throws CliError usage for a word with one dash that is no option
+ * @throws CliError usage for a single-dash word that is not an option
  */
 export function shield(argv: readonly string[]): string[] {
   const end = argv.indexOf('--');
@@ -62,7 +62,7 @@ export function shield(argv: readonly string[]): string[] {
   if (takes !== undefined && end < 0) refuseProgram(before, command, takes);
   return [
     ...before.flatMap((word, index) => {
-      // yargs would take 'help' as the last word for a command. Here it is a value.
+      // yargs would treat a trailing 'help' as a command. Here it is a value.
       if (word === 'help' && index >= command.end) return SHIELD + word;
       if (!word.startsWith('-')) return word;
       const [, name, value] = ATTACHED.exec(word) ?? [];
@@ -87,7 +87,7 @@ function refuseProgram(words: readonly string[], { words: name, end }: Named, ta
     index < end || word.startsWith('-') || valued.includes(words[index - 1] ?? '') ? [] : [index],
   );
   const program = operands[takes];
-  // A misspelt option does not begin a program. It is reported as an unknown option later.
+  // A misspelled option is not the start of a program. It is reported as an unknown option later.
   if (program === undefined || words.slice(end, program).some((word) => SEVERAL_LETTERS.test(word))) return;
   const typed = words.map((word) => (/^[\w./:=,@%+-]+$/.test(word) ? word : `'${word}'`));
   const right = ['kvctl', ...typed.slice(0, program), '--', ...typed.slice(program)].join(' ');
@@ -99,7 +99,7 @@ interface Named {
   readonly end: number;
 }
 
-/** The one or two words that name the command, and the index at which its operands can begin. */
+/** Returns the one or two words that name the command, and the index at which its operands can begin. */
 export function commandOf(words: readonly string[]): Named {
   const plain = words.flatMap((word, index) =>
     word.startsWith('-') || WITH_VALUE.includes(words[index - 1] ?? '') ? [] : [{ word, index }],
@@ -109,8 +109,8 @@ export function commandOf(words: readonly string[]): Named {
 }
 
 /**
- * Makes the program to run the argument `program`. yargs has put it into an earlier positional when one was
- * left out.
+ * Moves the program to run into the `program` argument. If an operand was omitted, yargs has assigned the program to an
+ * earlier positional.
  */
 export function takeProgram(args: Arguments): void {
   if (takesProgram(args._.join(' ')) === undefined) return;

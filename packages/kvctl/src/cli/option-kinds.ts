@@ -1,51 +1,54 @@
-/** The kinds of options and operands that commands have, and how each is read. */
+/** The types of command-line options and operands, and their parsers. */
 import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, parseLease, parseTime } from '@kvd/protocol';
 import { statSync } from 'node:fs';
 import type { Options } from 'yargs';
 import { usage } from '../errors.js';
 
-/** How an option or an operand is read and described. The command gets a `T`. `name` is as it is typed: --limit */
+/**
+ * How an option or operand is parsed and described. The command receives a `T`. `name` is the typed form, such as
+ * --limit.
+ */
 export interface Kind<T> {
   readonly yargs: (name: string) => Options;
-  /** True when every value counts. Otherwise the last one does. */
+  /** True if repeated values accumulate. Otherwise the last one wins. */
   readonly isList?: true;
   readonly type?: T;
 }
 
 const kind = <T>(options: Options): Kind<T> => ({ yargs: () => options });
 
-/** True when it is given. */
+/** A boolean flag: true if present. */
 export const flag = (describe: string): Kind<boolean> => kind({ type: 'boolean', default: false, describe });
 
-/** A text that must be given. */
+/** A required string. */
 export const text = (describe: string): Kind<string> =>
   kind({ type: 'string', demandOption: true, requiresArg: true, describe });
 
-/** A text that may be left out. */
+/** An optional string. */
 export const maybe = (describe: string): Kind<string | undefined> =>
   kind({ type: 'string', requiresArg: true, describe });
 
-/** A word out of a list, which must be given unless `options` say otherwise. */
+/** One of a list of choices. Required unless `options` override that. */
 export const oneOf = <T extends string>(
   choices: readonly T[],
   describe: string,
   options: Options = { demandOption: true },
 ): Kind<T> => kind({ choices, describe, ...options });
 
-/** What `read` makes of a text that may be left out. It gets the name to complain of: --limit */
+/** An optional value, parsed by `read`, which also receives the option name (such as --limit) for error messages. */
 export function read<T>(describe: string, read: (text: string, name: string) => T): Kind<T | undefined> {
   return {
     yargs: (name) => ({
       requiresArg: true,
       describe,
-      // Of several values the last counts, also for commands that keep all values.
+      // The last of several values wins, even in commands whose parser keeps all values.
       coerce: (given: unknown) =>
         given === undefined ? undefined : read(String(Array.isArray(given) ? given.at(-1) : given), name),
     }),
   };
 }
 
-/** As read(), of a text that must be given, or is `fallback`. */
+/** Like read(), but defaults to `fallback`, or is required if there is none. */
 export function readOr<T>(
   describe: string,
   fallback: string | undefined,
@@ -56,13 +59,13 @@ export function readOr<T>(
   return { yargs: (name) => ({ ...yargs(name), ...given }) };
 }
 
-/** Options whose every value counts. `words`: how many words one value has. */
+/** A repeatable option. `words` is the number of words in one value. */
 export const several = (describe: string, words = 1): Kind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, nargs: words, default: [], describe }),
   isList: true,
 });
 
-/** Operands of which there must be one or more. */
+/** One or more operands. */
 export const many = (describe: string): Kind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, demandOption: true, describe }),
   isList: true,
@@ -70,15 +73,15 @@ export const many = (describe: string): Kind<readonly string[]> => ({
 
 export const NUMBER_MAX = Number.MAX_SAFE_INTEGER;
 
-/** A whole number that may be left out. */
+/** An optional integer. */
 export const number = (describe: string, min = 1, max = NUMBER_MAX): Kind<number | undefined> =>
   read(describe, (text, name) => wholeNumber(name, text, min, max));
 
-/** A whole number that is `fallback` where it is left out. */
+/** An integer that defaults to `fallback`. */
 export const numberOr = (describe: string, fallback: number, min: number, max: number): Kind<number> =>
   readOr(describe, String(fallback), (text, name) => wholeNumber(name, text, min, max));
 
-/** A number from 0 to 1 that may be left out. */
+/** An optional number from 0 to 1. */
 export const fraction = (describe: string): Kind<number | undefined> =>
   read(describe, (text, name) => {
     const value = Number(text);
@@ -86,17 +89,17 @@ export const fraction = (describe: string): Kind<number | undefined> =>
     throw usage(`${name}: '${text}' is not a number from 0 to 1`);
   });
 
-/** The number of a lease, which may be left out. */
+/** An optional lease id. */
 export const lease = (describe: string): Kind<number | undefined> => read(describe, leaseOf);
 
-/** The words after --. run-cli.ts makes them a list before the command gets them. */
+/** The words after --. run-cli.ts converts them to a list before the command receives them. */
 export const program = kind<readonly string[]>({
   default: [],
   defaultDescription: 'none',
   describe: 'the program and its arguments, after --',
 });
 
-/** Reads seconds, which may have a fraction, as ms. */
+/** Parses seconds, possibly fractional, into ms. */
 export function secondsAsMs(name: string, given: string, minMs: number, maxMs: number): number {
   const ms = /^\d+(\.\d+)?$/.test(given) ? Math.round(Number(given) * 1_000) : Number.NaN;
   if (ms >= minMs && ms <= maxMs) return ms;
@@ -115,7 +118,7 @@ export function leaseOf(given: string, name: string): number {
   return lease;
 }
 
-/** @param instead the option for a revision, which goes without this one */
+/** @param instead the revision option that conflicts with this one */
 export const at = (describe: string, instead = 'revision'): Kind<number | undefined> => {
   const { yargs } = read(describe, momentOf);
   return { yargs: (name) => ({ ...yargs(name), conflicts: instead }) };
@@ -137,13 +140,13 @@ function folderOf(given: string): string {
   throw usage(`--scratch: there is no folder ${given}`);
 }
 
-/** The time to live of a lease, which is typed in seconds, in ms. */
+/** Parses a lease TTL in seconds into ms. */
 export const ttlOf = (given: string, name = '--ttl'): number =>
   secondsAsMs(name, given, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
 
 const SIZE_UNITS = ['', 'k', 'M', 'G', 'T'];
 
-/** Reads a number of bytes such as 500, 1.5GB or 64KiB. */
+/** Parses a size in bytes, such as 500, 1.5GB or 64KiB. */
 export function sizeOf(given: string, name: string): number {
   const [, count, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i)?)?b?$/i.exec(given) ?? [];
   const power = SIZE_UNITS.findIndex((each) => each.toLowerCase() === unit.toLowerCase());
@@ -152,7 +155,7 @@ export function sizeOf(given: string, name: string): number {
   throw usage(`${name}: '${given}' is no size; 500, 64KiB and 1.5GB are`);
 }
 
-/** A number of bytes for people, as sizeOf() reads it. */
+/** Formats a human-readable size that sizeOf() can parse. */
 export function sizeText(bytes: number): string {
   const power = Math.max(
     0,
@@ -165,7 +168,7 @@ export const HOUR_MS = 3_600_000;
 export const HOURS_MAX = 1_000_000;
 const UNITS_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: HOUR_MS, d: 24 * HOUR_MS };
 
-/** Reads a span of time such as 30d, in ms. 0 when it is none. */
+/** Parses a duration such as 30d into ms. Returns 0 if it is invalid. */
 export function spanOf(given: string): number {
   const [, count = '', unit = ''] = /^(\d{1,6})([smhd])$/.exec(given) ?? [];
   return Number(count) * (UNITS_MS[unit] ?? 0);

@@ -1,4 +1,4 @@
-/** Reads the options of commands that make a new cluster. Its members are written as for kvd --peers. */
+/** Parses the options of commands that create a new cluster. Members use the syntax of kvd --peers. */
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { SeedMember } from '@kvd/store';
 import { usage } from '../errors.js';
@@ -40,7 +40,7 @@ function parseMember(part: string): SeedMember {
   return { replicaId, address: `${host}:${Number(port)}`, role: isWitness ? 'witness' : 'voter' };
 }
 
-/** A cluster can be stepped above this only once. */
+/** A cluster's revision can be stepped past this value only once. */
 const REVISION_STEP_MAX = 2 ** 52;
 
 export const NEW_CLUSTER = {

@@ -1,4 +1,4 @@
-/** Parses the command line of kvctl and runs the command. Which commands there are is in commands.ts. */
+/** Parses the kvctl command line and runs the command. The commands are listed in commands.ts. */
 import yargs, { type Arguments, type Argv } from 'yargs';
 import { Context, type GlobalArgs, withHint } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
@@ -11,18 +11,18 @@ import { type AnyRow, dashed, defineRows, type RunRow } from './table.js';
 import { helpAmidWords, refuseIdle, unknownOption, usageMessage, usedBy } from './usage-errors.js';
 
 const HELP_COLUMNS_MAX = 80;
-/** The first word of what a completion script asks. */
+/** The first argument that a completion script passes. */
 const COMPLETE = '--get-yargs-completions';
-/** How long TAB waits for the cluster. */
+/** How long tab completion waits for the cluster. */
 const COMPLETION_MS = 1_000;
 
 type ContextOf = (args: GlobalArgs) => Context;
 
 /**
- * Runs the command that `argv` says, and returns the exit code of kvctl.
+ * Runs the command in `argv` and returns the exit code of kvctl.
  *
- * @param inherited options that count unless `argv` has others. They may do nothing for this command.
- * @throws CliError, KvdError when the command fails
+ * @param inherited default options, which `argv` overrides. They need not apply to this command.
+ * @throws CliError, KvdError if the command fails
  */
 export async function runCli(
   argv: readonly string[],
@@ -59,23 +59,26 @@ export async function runCli(
   return exitCode;
 }
 
-/** Prints what the last word may become: a key of the cluster, or what yargs knows. */
+/** Prints the completions of the last word: keys from the cluster, or else the suggestions of yargs. */
 async function complete(argv: readonly string[], contextOf: ContextOf): Promise<ExitCode> {
   const words = argv.slice(2);
   const keys = await keysFor(words, contextOf).catch(() => []);
-  // yargs would take dashes alone for an operand or the separator. Here they begin an option.
+  // yargs would treat bare dashes as an operand or the separator. Here they begin an option.
   const asked = argv.with(-1, argv.at(-1)?.replace(/^--?$/, '$&_') ?? '');
   if (keys.length > 0) process.stdout.write(`${keys.join('\n')}\n`);
   else await makeCli(words, async () => undefined).parseAsync(asked);
   return EXIT.done;
 }
 
-/** The keys that the last word may become. Empty when it is no key. @throws when no cluster answers */
+/**
+ * Returns the keys that complete the last word. Empty if that word is not a key.
+ * @throws if the cluster does not respond
+ */
 async function keysFor(words: readonly string[], contextOf: ContextOf): Promise<readonly string[]> {
   const typed = words.at(-1) ?? '';
   const { end } = commandOf(words);
   if (typed.startsWith('-') || !isBeforeKey(words.slice(end - 1, -1))) return [];
-  // Reads only the global options, which say where the cluster is and how keys are written.
+  // Parse only the global options, which give the endpoints and the key encoding.
   const given = await defineGlobals(yargs(words.slice(0, -1)), GLOBALS)
     .help(false)
     .version(false)
@@ -85,7 +88,7 @@ async function keysFor(words: readonly string[], contextOf: ContextOf): Promise<
   return context.withClient((client) => completeKeys(client, typed, context.encoding));
 }
 
-/** Makes the parser of `argv` (shielded). It calls `run` for the command. */
+/** Creates the parser for the shielded `argv`. It calls `run` for the matched command. */
 function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
   /** The command and its operands, once yargs has seen them. Some errors come before that. */
   let { words } = commandOf(argv);
@@ -118,7 +121,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
       if (typed.length > 0) words = typed.map((word) => plainText(String(word)));
     }, true)
     .fail((message: string | null, error: Error | undefined) => {
-      // A command's failure comes as it was thrown, an option's comes as an error of yargs.
+      // Errors thrown by a command arrive unchanged; option errors arrive as yargs errors.
       if (error !== undefined && error.name !== 'YError') throw error;
       const said = plainText(message ?? error?.message ?? '');
       const known: string[] = cli.parsed ? Object.keys(cli.parsed.aliases) : [];
@@ -139,18 +142,18 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
   return cli;
 }
 
-/** Keeps the last value of each argument that is no list, where the parser has kept all. */
+/** Where the parser has collected all values, keeps only the last one of each argument that is not a list. */
 function keepLast(args: Arguments, { has = {} }: AnyRow): void {
   for (const [name, value] of Object.entries(args)) {
     const kind = has[dashed(name)];
-    // What is read with a function of its own is what that has made of it.
+    // The result of a custom coerce function is left as it is.
     if (Array.isArray(value) && name !== '_' && !kind?.isList && kind?.yargs('').coerce === undefined)
       args[name] = value.at(-1);
   }
 }
 
 /**
- * Hides types, choices and defaults from the help: descriptions say them. The types of yargs lack this
+ * Hides types, choices and defaults from the help, because the descriptions state them. The yargs typings lack this
  * method.
  */
 function withPlainHelp(cli: Argv): Argv {

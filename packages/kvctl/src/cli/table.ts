@@ -1,6 +1,6 @@
 /**
- * The table of commands: each has one row, with its words, its options and what it does. Help, parsing, completion and
- * the types of its arguments follow from the row. commands.ts lists all rows.
+ * Table-driven command definitions. Each command is one row with its usage string, options and handler. Help, parsing,
+ * completion and argument types are derived from the row. commands.ts lists all rows.
  */
 import type { Arguments, Argv } from 'yargs';
 import type { Context, GlobalArgs } from '../context.js';
@@ -13,12 +13,15 @@ export type { Kind };
 type Kinds = Readonly<Record<string, Kind<unknown>>>;
 
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
-/** What the command gets: the values by the names of its kinds, as in keepLease for --keep-lease. */
+/** The parsed arguments of a command, by camel-case name: keepLease for --keep-lease. */
 export type Args<K extends Kinds> = {
   readonly [N in keyof K as Camel<N>]: K[N] extends Kind<infer T> ? T : never;
 };
 
-/** `shell` knows all commands, so no row may import it. `kvdFlags` are the words after -- of `kvctl cluster up`. */
+/**
+ * Extra inputs of a command handler. `shell` is injected because it depends on all commands, so no row may import it.
+ * `kvdFlags` are the words after -- in `kvctl cluster up`.
+ */
 export interface Parts {
   readonly shell: (context: Context) => Promise<ExitCode>;
   readonly kvdFlags: readonly string[] | undefined;
@@ -28,18 +31,21 @@ interface Row<K extends Kinds, A = Args<K>> {
   readonly about: string;
   /** The global options that have an effect, in any form of the command. */
   readonly uses: readonly GlobalOption[];
-  /** Where the effect depends on the operands: the form that was typed, and what it uses. */
+  /**
+   * For commands where the effective options depend on the operands: returns the form that was typed and the global
+   * options it uses.
+   */
   readonly form?: (args: A) => readonly [string, readonly GlobalOption[]];
-  /** Operands, which stand in the words of the command, and options. */
+  /** The options, and the operands that appear in the usage string. */
   readonly has?: K;
   readonly more?: string;
-  /** The command that a group runs without another word. */
+  /** Marks the command that its group runs when no subcommand is given. */
   readonly isDefault?: true;
-  /** Without an exit code the command is done. */
+  /** Returning no exit code means success. */
   readonly run: (context: Context, args: A, parts: Parts) => Promise<ExitCode | void>;
 }
 
-/** A row whose kinds nobody needs to know. */
+/** A row with its argument types erased. */
 export type AnyRow = Row<Kinds, object>;
 
 /** Runs a command of kvctl from its words. */
@@ -49,17 +55,17 @@ export type RunCommand = (
   inherited: readonly string[],
 ) => Promise<ExitCode>;
 
-/** Rows by their words, as `put <key> <value>`. */
+/** Rows keyed by usage string, such as `put <key> <value>`. */
 export type Rows = Readonly<Record<string, AnyRow>>;
 
 export function command<K extends Kinds>(row: Row<K>): AnyRow {
   return row as unknown as AnyRow;
 }
 
-/** What a function of a command takes after its Context. */
+/** The argument type that a command handler takes after its Context. */
 type ArgsOf<F> = F extends (context: Context, args: infer A) => Promise<ExitCode> ? A : never;
 
-/** The function `name` of a file that is loaded only when it runs, because that takes long. */
+/** Returns a handler that imports a slow-loading module on demand and calls its function `name`. */
 export function late<M, F extends keyof M>(load: () => Promise<M>, name: F) {
   return async (context: Context, args: ArgsOf<M[F]>): Promise<ExitCode> => {
     const run = (await load())[name] as (context: Context, args: unknown) => Promise<ExitCode>;
@@ -72,7 +78,7 @@ export const commandName = (words: string): string => words.replace(/ [<[].*/, '
 
 export type RunRow = (row: AnyRow, args: Arguments<GlobalArgs>) => Promise<void>;
 
-/** `groups`: what the commands with a common first word are for. */
+/** `groups` has the help text of each command group (commands with a common first word). */
 export function defineRows(
   cli: Argv<GlobalArgs>,
   rows: Rows,
@@ -105,7 +111,7 @@ export function defineRows(
     const members = Object.entries(rows).filter(([each]) => each.startsWith(`${group} `));
     cli.command(group, about, (y) => {
       y.demandCommand(1, `say which: kvctl ${group} --help lists them`);
-      // An option of all of them is one of the group.
+      // An option shared by all subcommands becomes an option of the group.
       for (const [name, kind] of Object.entries(row.has ?? {}))
         if (members.every(([each, { has }]) => has?.[name] === kind && !isOperand(each, name)))
           y.option(name, kind.yargs(`--${name}`));

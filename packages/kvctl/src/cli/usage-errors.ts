@@ -1,9 +1,9 @@
 /**
- * Turns what yargs says about bad usage into kvctl's own messages, and refuses global options where they would do nothing.
+ * Converts yargs usage errors into kvctl's own messages, and rejects global options that would have no effect.
  *
- * An option that changes what a command means, as --reason does, is refused there, because whoever types it expects an
- * effect. A setting, as --endpoints is, may stand before any command: an alias or a script may add it everywhere. --output
- * counts for every command, since errors are printed in its form, too. Pure.
+ * An option that changes the meaning of a command, such as --reason, is rejected where it has no effect, because the
+ * user expects one. A setting, such as --endpoints, is accepted with any command, because an alias or script may add it
+ * everywhere. --output applies to every command, since it also sets the format of errors. Pure.
  */
 import { nearest } from '@kvd/protocol';
 import type { Arguments } from 'yargs';
@@ -40,7 +40,7 @@ const OTHER_NAMES: Readonly<Record<string, string>> = {
 
 const WORD_SHOWN_MAX = 40;
 
-/** The message for a word that looks like an option but is none. `known` are the names of the real ones. */
+/** The message for an unknown option. `known` lists the valid option names. */
 export function unknownOption(word: string, command: string, known: readonly string[] = []): string {
   const shown = word.length > WORD_SHOWN_MAX ? `${word.slice(0, WORD_SHOWN_MAX)}…` : word;
   const [, name = ''] = /^--?([^=]+)/.exec(word) ?? [];
@@ -71,9 +71,9 @@ function unknownCommand(words: readonly string[]): string {
 }
 
 /**
- * The message for --help or --version among the keys and values of a command. To exit with 0 would tell a
- * script, whose value happens to be --help, that its command was done. Null if the command takes neither keys
- * nor values: then nothing but help can be meant.
+ * The message for --help or --version among the keys and values of a command. Exiting with 0 would make a script whose
+ * value happens to be --help assume that its command succeeded. Returns null if the command takes neither keys nor
+ * values, since only help can be meant then.
  */
 export function helpAmidWords(words: readonly string[]): string | null {
   const command = words.slice(0, commandLength(words)).join(' ');
@@ -93,7 +93,7 @@ export function usageMessage(message: string, words: readonly string[]): string 
   if (count !== undefined) return missingOperand(command, Number(count));
   const [, missing] = /^Missing required arguments?: (.+)$/m.exec(message) ?? [];
   if (missing !== undefined) {
-    // yargs names options that are missing. Missing operands it only counts.
+    // yargs names missing options, but only counts missing operands.
     const options = missing.split(', ').map((name) => `--${name}`);
     return `${options.join(' and ')} must be given`;
   }
@@ -165,9 +165,9 @@ export function typedAmong(words: readonly string[]): readonly GlobalOption[] {
 }
 
 /**
- * @param words the typed words, shielded: only options begin with a dash
- * @param args what yargs made of them
- * @throws CliError usage for an option that does nothing for this command
+ * @param words the typed words, shielded so that only options begin with a dash
+ * @param args the same words as parsed by yargs
+ * @throws CliError usage for an option that has no effect on this command
  */
 export function refuseIdle(words: readonly string[], args: Arguments, row: AnyRow): void {
   const command = args._.join(' ');

@@ -1,4 +1,7 @@
-/** Finds a replica of a local cluster and breaks or mends it, for `kvctl cluster` and for the console. */
+/**
+ * Fault injection for a local cluster: finds a replica and injects or clears a fault. Used by `kvctl cluster` and the
+ * console.
+ */
 import type { JsonFields } from '@kvd/protocol';
 import { refused, unavailable, usage } from '../errors.js';
 import { fieldsIn, httpCall } from '../http.js';
@@ -15,9 +18,9 @@ const ELECTION_MS = 10_000;
 export type WhichReplica = number | 'leader';
 
 /**
- * @param former for a command that undoes another one, as `reconnect` undoes `cut-off`. Then `leader` means the replica
- *   in this state, which led before: another one leads now.
- * @throws CliError when there is no such replica, or none leads
+ * @param former set for a command that undoes another, as `reconnect` undoes `cut-off`. `leader` then means the former
+ *   leader, which is the replica in this state, since another one leads by now.
+ * @throws CliError if there is no such replica, or no leader
  */
 export async function findReplica(
   cluster: LocalCluster,
@@ -42,7 +45,7 @@ export async function findReplica(
   return leader;
 }
 
-/** Does `action` to a replica. `role` and `ms` are for the actions that need them. */
+/** Applies `action` to a replica. `role` and `ms` are used by the actions that need them. */
 export async function inflict(
   cluster: LocalCluster,
   id: number,
@@ -76,10 +79,10 @@ export async function inflict(
 }
 
 /**
- * Tells a replica to inflict a fault on itself that no signal can cause: see `PUT /v1/local/faults` in kvd.
+ * Makes a replica inject a fault that no signal can cause. See `PUT /v1/local/faults` in kvd.
  *
- * @param authorization the header that came with the request; empty: this process shows its own token
- * @throws CliError when the replica does not run, or refuses
+ * @param authorization the Authorization header of the incoming request; if empty, this process sends its own token
+ * @throws CliError if the replica is not running or rejects the request
  */
 export async function setFaults(
   cluster: LocalCluster,

@@ -1,13 +1,13 @@
 /**
- * Reads and writes cluster.json, which lists the processes of a local cluster. It is written when the cluster
- * is founded and when a process is added. Which of them are members is in the cluster's own log.
+ * Reads and writes cluster.json, which lists the processes of a local cluster. It is written when the cluster is
+ * created and when a process is added. Membership itself is recorded in the cluster's log.
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { describeError, reasonOf, refused, usage } from '../errors.js';
 import { makeDirectory } from '../io/files.js';
 
-/** A replica that was added after the founding. */
+/** A replica that was added after the cluster was created. */
 export interface Joined {
   readonly id: number;
   readonly witness: boolean;
@@ -19,13 +19,13 @@ export interface Layout {
   readonly replicas: number;
   /** In the order in which they were added. */
   readonly joined: readonly Joined[];
-  /** The port of replica 1. Replica N has the port N - 1 above. */
+  /** The port of replica 1. Replica N uses this port plus N - 1. */
   readonly port: number;
-  /** Flags that every kvd gets. */
+  /** Flags passed to every kvd. */
   readonly flags: readonly string[];
-  /** Has the cluster TLS and tokens (secrets.ts)? */
+  /** True if the cluster uses TLS and tokens (secrets.ts). */
   readonly secure: boolean;
-  /** The port of replica 1 for the etcd API. Replica N has the port N - 1 above. 0: it is not served. */
+  /** The etcd API port of replica 1. Replica N uses this port plus N - 1. 0 disables the etcd API. */
   readonly etcd: number;
   /** True once the sample data is loaded completely. */
   readonly sampleLoaded: boolean;
@@ -33,10 +33,13 @@ export interface Layout {
 
 const REPLICAS_MAX = 9;
 export const HOST = '127.0.0.1';
-/** The port that etcd's clients try. */
+/** The default port of etcd clients. */
 const ETCD_PORT = 2379;
 
-/** Reads the option --etcd, whose port may be left out. @throws CliError usage */
+/**
+ * Parses the --etcd option, whose port is optional.
+ * @throws CliError usage
+ */
 export function etcdPortOf(option: unknown): number | undefined {
   if (option === undefined || option === true) return option && ETCD_PORT;
   const port = Number(option);
@@ -44,7 +47,7 @@ export function etcdPortOf(option: unknown): number | undefined {
   throw usage(`--etcd: ${JSON.stringify(option)} is not a port with room for those of the other replicas`);
 }
 
-/** What a user asks for. What is left out stays as it is, or gets its default. */
+/** The layout that the user requests. Omitted fields keep their current value or get their default. */
 export interface LayoutWish {
   readonly replicas?: number | undefined;
   readonly port?: number | undefined;
@@ -54,8 +57,8 @@ export interface LayoutWish {
 }
 
 /**
- * Returns the layout in `dir`, or null when there is no cluster. @throws CliError when cluster.json is
- * damaged
+ * Returns the layout in `dir`, or null if there is no cluster.
+ * @throws CliError if cluster.json is damaged
  */
 export function readLayout(dir: string): Layout | null {
   const file = path.join(dir, 'cluster.json');
@@ -71,7 +74,10 @@ export function readLayout(dir: string): Layout | null {
   return layout;
 }
 
-/** Writes the layout, whole or not at all. @throws CliError refused when it cannot be written */
+/**
+ * Writes the layout atomically.
+ * @throws CliError refused if it cannot be written
+ */
 export function writeLayout(dir: string, layout: Layout): void {
   makeDirectory(dir);
   const file = path.join(dir, 'cluster.json');
@@ -83,7 +89,10 @@ export function writeLayout(dir: string, layout: Layout): void {
   }
 }
 
-/** Returns the layout for a start. @throws CliError usage when the present layout does not allow the wish */
+/**
+ * Returns the layout to start with.
+ * @throws CliError usage if the requested options conflict with the existing layout
+ */
 export function decideLayout(dir: string, present: Layout | null, wish: LayoutWish): Layout {
   if (present !== null && wish.replicas !== undefined && wish.replicas !== present.replicas) {
     throw usage(

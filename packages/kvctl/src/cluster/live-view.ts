@@ -1,6 +1,6 @@
 /**
- * Shows the cluster while `npm start` runs: on a terminal a table that is redrawn in place, elsewhere a line
- * for every event (a replica ends or comes back, the leader changes).
+ * Live display of the cluster while `npm start` runs. On a terminal it is a table redrawn in place; otherwise it is one
+ * line per event (a replica exits or returns, the leader changes).
  */
 import { stripVTControlCharacters } from 'node:util';
 import { statusTable } from '../commands/status.js';
@@ -13,7 +13,7 @@ export interface Snapshot {
   readonly reports: readonly ReplicaReport[];
 }
 
-/** Describes in lines what changed between two snapshots. Pure. */
+/** Describes the differences between two snapshots, one per line. Pure. */
 export function changes(before: Snapshot, now: Snapshot, dir = dataDir): string[] {
   const lines: string[] = [];
   for (const replica of now.processes) {
@@ -57,7 +57,7 @@ export class LiveView {
   private draw(lines: readonly string[], now: Snapshot): void {
     const table = statusTable(rows(now)).split('\n');
     const width = this.stdout.columns || 80;
-    // Lines are cut, because erase() counts on lines that do not wrap.
+    // Truncate lines, because erase() assumes that none wraps.
     const cut = table.map((line) =>
       stripVTControlCharacters(line).length > width ? line.slice(0, width) : line,
     );

@@ -1,12 +1,12 @@
 /**
- * Starts, signals, stops and wipes the kvd processes of a cluster on this machine. It finds them by their pid
- * files, also those that another kvctl started.
+ * Manages the kvd processes of a local cluster: starts, signals, stops and wipes them. Processes are found by their pid
+ * files, including those that another kvctl started.
  *
  *     DIR/cluster.json     the layout
  *     DIR/replica-N/       data directory of replica N
- *     DIR/replica-N.pid    its process, while it runs
- *     DIR/replica-N.cut    the same, while it is cut off from the others
- *     DIR/replica-N.log    what it wrote to stdout and stderr
+ *     DIR/replica-N.pid    its pid file, while it runs
+ *     DIR/replica-N.cut    the same, while it is partitioned from the others
+ *     DIR/replica-N.log    its stdout and stderr
  */
 import type { TlsDialler } from '@kvd/client';
 import { type JsonFields, MEMORY_SETTINGS } from '@kvd/protocol';
@@ -30,15 +30,15 @@ export interface ReplicaProcess {
   readonly id: number;
   readonly address: string;
   readonly pid: number | null;
-  /** `cut-off`: it runs, and has no connection to the others. */
+  /** `cut-off`: running, but partitioned from the other replicas. */
   readonly state: 'running' | 'paused' | 'cut-off' | 'stopped';
 }
 
-/** How long to wait until a replica answers requests. */
+/** How long to wait for a replica to become ready. */
 export interface ReadyWait {
   readonly timeoutMs: number;
   /**
-   * False: the time begins once the replica listens. Before that it verifies its disk, which takes longer
+   * If false, the timeout starts only once the replica listens. Before that it verifies its disk, which takes longer
    * with more data.
    */
   readonly isWithStart: boolean;
@@ -46,19 +46,22 @@ export interface ReadyWait {
 
 type Signal = 'SIGKILL' | 'SIGSTOP' | 'SIGCONT' | 'SIGTERM';
 
-/** A killed process holds its port until its last thread has ended, which may still write to a disk. */
+/** A killed process holds its port until its last thread has exited, and that thread may still be writing to disk. */
 const PORT_FREE_MS = 3_000;
-/** How long a replica that answers is given to catch up, and to get its vote. */
+/** How long a responding replica is given to catch up and to regain its vote. */
 const CATCH_UP_MS = 5_000;
 const POLL_MS = 50;
 const PROBE_MS = 1_000;
-/** Usually the next heartbeat tells a replica that rights are on. */
+/** A replica usually learns from the next heartbeat that authentication is enabled. */
 const TOKENS_MS = 15_000;
-/** kvd ends within 5 s of SIGTERM. This leaves time for a busy machine. */
+/** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
 const STOP_MS = 10_000;
 const LOG_TAIL_LINES = 3;
 
-/** The variable by which a replica knows that kvctl runs it. Its console may break this cluster then. */
+/**
+ * The environment variable that marks a replica as managed by kvctl. Its console may then inject faults into this
+ * cluster.
+ */
 const LOCAL_CLUSTER = 'KVD_LOCAL_CLUSTER';
 
 /** An exit code of kvd. */
@@ -80,7 +83,7 @@ export class LocalCluster {
     public layout: Layout,
   ) {}
 
-  /** The secrets of the cluster; null: it has no TLS and no tokens. */
+  /** The secrets of the cluster, or null if it uses neither TLS nor tokens. */
   get secrets(): Secrets | null {
     return this.layout.secure ? new Secrets(this.dir) : null;
   }
@@ -89,7 +92,10 @@ export class LocalCluster {
     return this.secrets?.tls ?? null;
   }
 
-  /** Turns rights on in a cluster that is to be secure. Resolves when no replica lets in strangers any more. */
+  /**
+   * Enables authentication if the cluster is configured as secure. Resolves when no replica accepts unauthenticated
+   * clients any more.
+   */
   async secure(): Promise<void> {
     const { secrets } = this;
     if (secrets === null) return;
@@ -97,18 +103,18 @@ export class LocalCluster {
     await Promise.all(this.idsOf('running').map((id) => this.waitForTokens(id)));
   }
 
-  /** A follower hears a little later than the leader that rights are on. */
+  /** A follower learns slightly later than the leader that authentication is enabled. */
   private async waitForTokens(id: number): Promise<void> {
     const isDone = await until(TOKENS_MS, async () => {
       if (this.processOf(id).state !== 'running') return true;
       const { role, needsToken } = await this.status(id).catch((): JsonFields => ({}));
-      // A witness, and a replica that founds, have no state that could say it.
+      // A witness, or a replica that is still founding, has no state in which this would be recorded.
       return needsToken === true || role === 'witness' || role === 'learner';
     });
     if (!isDone) throw unavailable(`replica ${id} does not ask for tokens yet`);
   }
 
-  /** The replicas that may run. One that was removed from the cluster would end at once. */
+  /** The replicas that may run. One that was removed from the cluster would exit immediately. */
   get ids(): number[] {
     const all = [...this.founders, ...this.layout.joined.map(({ id }) => id)];
     return all.filter((id) => !this.isRemoved(id));
@@ -135,7 +141,7 @@ export class LocalCluster {
     writeLayout(this.dir, layout);
   }
 
-  /** Learns of the replicas that another kvctl has added. A damaged file counts at the next start only. */
+  /** Picks up replicas that another kvctl has added. A damaged file is ignored until the next start. */
   reload(): void {
     try {
       this.layout = readLayout(this.dir) ?? this.layout;
@@ -151,7 +157,7 @@ export class LocalCluster {
     return { id, address: this.addressOf(id), pid: running?.pid ?? null, state };
   }
 
-  /** Notes that a replica was cut off from the others. That ends with its process. */
+  /** Records whether a replica is partitioned from the others. The record is valid only while its process runs. */
   noteCutOff(id: number, isCutOff: boolean): void {
     const { pid } = this.processOf(id);
     if (isCutOff && pid !== null) writeProcessFile(this.pathOf(id, '.cut'), pid);
@@ -174,7 +180,7 @@ export class LocalCluster {
     return this.processOf(id).state === 'stopped';
   }
 
-  /** The status of the replicas, as far as those that run know it. */
+  /** The status of the replicas, as reported by those that are running. */
   reports(timeoutMs = PROBE_MS): Promise<ReplicaReport[]> {
     return askReplicas(
       this.idsOf('running').map((id) => this.addressOf(id)),
@@ -191,7 +197,10 @@ export class LocalCluster {
     throw usage(`there is no replica ${id}${removed}; this cluster has replicas ${this.ids.join(', ')}`);
   }
 
-  /** Adds a replica to the layout, without starting it. Numbers are not reused. @throws CliError when no port is left */
+  /**
+   * Adds a replica to the layout without starting it. Ids are not reused.
+   * @throws CliError if no port is left
+   */
   add(witness: boolean): number {
     const { replicas, port, joined } = this.layout;
     const id = 1 + Math.max(replicas, ...joined.map((each) => each.id));
@@ -207,7 +216,10 @@ export class LocalCluster {
     for (const id of ids) this.spawn(id);
   }
 
-  /** Resolves when the replica answers requests. @throws CliError when it ends instead, or takes too long */
+  /**
+   * Resolves when the replica serves requests.
+   * @throws CliError if it exits or times out
+   */
   async waitReady(id: number, { timeoutMs, isWithStart }: ReadyWait, signal?: AbortSignal): Promise<void> {
     let deadlineMs = performance.now() + timeoutMs;
     let why = 'no answer yet';
@@ -217,15 +229,13 @@ export class LocalCluster {
       try {
         const answer = await this.ask(id, '/readyz');
         const { role, clusterId, starting, ready } = await this.status(id);
-        // Before a replica knows the founding configuration, the cluster cannot do without any of its
-        // members.
+        // Until a replica has the founding configuration, the cluster cannot tolerate the loss of any member.
         if (answer.status === 200 && role !== 'founding') return;
-        // It answers, but is behind or has no vote. That may need a person, with --readmit manual.
+        // It responds, but is lagging or has no vote. With --readmit manual, that may need an operator.
         if (ready === true && role !== 'founding')
           patienceEndMs = Math.min(patienceEndMs, performance.now() + CATCH_UP_MS);
         if (performance.now() > patienceEndMs) return;
-        // A replica that joined takes no requests before it is a member, and a witness has no state to ask
-        // for.
+        // A joining replica serves no requests until it is a member, and a witness has no state to query.
         const knows = (role === 'learner' || role === 'witness') && clusterId !== '';
         if (knows && this.joinedOf(id) !== undefined) return;
         if (!isWithStart && starting === true) deadlineMs = performance.now() + timeoutMs;
@@ -245,7 +255,8 @@ export class LocalCluster {
   }
 
   private ask(id: number, target: string): Promise<HttpAnswer> {
-    // Without a token: a replica that is no member yet cannot judge one, and tells its role to everybody.
+    // Send no token: a replica that is not yet a member cannot verify one, and reports its role to unauthenticated
+    // clients.
     const how = { tls: this.tls, headers: { authorization: '' } };
     return httpCall('GET', this.addressOf(id), target, PROBE_MS, undefined, how);
   }
@@ -276,7 +287,7 @@ export class LocalCluster {
     await this.waitGone(id);
   }
 
-  /** Stops the replica if it runs. False when it did not end, and had to be killed. */
+  /** Stops the replica if it is running. Returns false if it did not exit and had to be killed. */
   async stop(id: number): Promise<boolean> {
     this.trySignal(id, 'SIGTERM');
     // A paused process gets SIGTERM only when it continues.
@@ -326,7 +337,7 @@ export class LocalCluster {
     }
   }
 
-  /** The flags that tell a replica about the others. */
+  /** The flags by which a replica finds its peers. */
   private wayIn(id: number): string[] {
     const joined = this.joinedOf(id);
     if (joined === undefined) {
@@ -357,7 +368,7 @@ export class LocalCluster {
     return isGone;
   }
 
-  /** Bad usage of kvd is bad usage of kvctl: the flags came from the user. */
+  /** A usage error of kvd is reported as a usage error of kvctl, because the flags came from the user. */
   private async endedError(id: number): Promise<CliError> {
     const child = this.children.get(id);
     // Node.js reports the exit code a moment after the process has ended.
@@ -390,7 +401,7 @@ export class LocalCluster {
   }
 }
 
-/** Options of kvd that count only when a cluster is founded. A replica that joins refuses or ignores them. */
+/** kvd options that apply only when a cluster is founded. A joining replica rejects or ignores them. */
 const FOUNDING_OPTIONS = ['--accept-quorum', '--alpha'];
 
 function withoutFounding(flags: readonly string[]): string[] {

@@ -1,4 +1,4 @@
-/** Opens the local cluster in a directory, for a start or as it is. */
+/** Opens the local cluster in a directory, either to start it or as it is. */
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { defined } from '../context.js';
@@ -8,14 +8,17 @@ import { requireReplicaPlatform } from '../platform.js';
 import { decideLayout, type LayoutWish, readLayout, writeLayout } from './layout.js';
 import { LocalCluster } from './local-cluster.js';
 
-/** Returns the cluster with the wished layout, which it saves. @throws CliError when it runs with another layout */
+/**
+ * Saves the requested layout and returns the cluster.
+ * @throws CliError if it is running with a different layout
+ */
 export function openForStart(dir: string, wish: LayoutWish): LocalCluster {
   requireReplicaPlatform();
   const full = path.resolve(dir);
   const found = readLayout(full);
   const before = found && new LocalCluster(full, found);
-  // The replicas have no data if the first start failed or the data was removed. Then every option may be
-  // chosen anew, and those that are not given stay as they were.
+  // The replicas have no data if the first start failed or the data was removed. In that case any option may be
+  // changed, and those that are not given keep their values.
   const present = before?.hasData() ? found : null;
   const layout = decideLayout(full, present, { ...found, ...defined(wish) });
   if (before !== null && present !== null && !before.isDown) {

@@ -1,6 +1,6 @@
 /**
- * Reads and writes pid files. Each also has the time when the process started, so that another process with
- * the same pid is not mistaken for it. Never sends a signal.
+ * Reads and writes pid files. Each also records the start time of the process, to guard against pid reuse. Never sends
+ * a signal.
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -14,14 +14,17 @@ export interface RunningProcess {
   readonly state: 'running' | 'paused';
 }
 
-/** Notes that `pid` runs. @throws Error when it has ended already */
+/**
+ * Records `pid` as running.
+ * @throws Error if it has already exited
+ */
 export function writeProcessFile(file: string, pid: number): void {
   const found = lookUp(pid);
   if (found === null) throw new Error(`process ${pid} ended at once`);
   writeFileSync(file, `${JSON.stringify({ pid, startTime: found.startTime })}\n`);
 }
 
-/** Returns the process noted in `file`, or null when it does not run. */
+/** Returns the process recorded in `file`, or null if it is not running. */
 export function readProcessFile(file: string): RunningProcess | null {
   try {
     const { pid, startTime } = parseObject(readFileSync(file, 'utf8'));
@@ -40,8 +43,8 @@ export function removeProcessFile(file: string): void {
 }
 
 /**
- * Takes the directory for this process. Returns a function that releases it. @throws CliError refused while
- * another `npm start` has it
+ * Locks the directory for this process. Returns a function that releases it.
+ * @throws CliError refused while another `npm start` holds it
  */
 export function takeOwnership(dir: string): () => void {
   const file = path.join(dir, 'start.pid');
@@ -53,7 +56,7 @@ export function takeOwnership(dir: string): () => void {
   return () => removeProcessFile(file);
 }
 
-/** Null for a process that is gone, and for a zombie, which has ended although its parent has not noticed. */
+/** Returns null for a process that is gone, and for a zombie (exited, but not yet reaped by its parent). */
 function lookUp(pid: number): { state: string; startTime: string } | null {
   const [state = 'Z', startTime = ''] = process.platform === 'linux' ? lookUpInProc(pid) : lookUpByPs(pid);
   return state === 'Z' ? null : { state, startTime };

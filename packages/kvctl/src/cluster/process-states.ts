@@ -1,13 +1,16 @@
-/** Asks a replica of a cluster for trying what the processes of the others do, so that advice fits. */
+/**
+ * Queries a replica of a local cluster for the process states of the other replicas, so that advice to the user is
+ * accurate.
+ */
 import type { TlsDialler } from '@kvd/client';
 import type { ReplicaHealth } from '@kvd/health';
 import { httpCall, objectsIn, parseObject } from '../http.js';
 import type { ReplicaReport } from '../replicas.js';
 
 export interface Processes {
-  /** The directory that `kvctl cluster` uses for this cluster. Empty: not known. */
+  /** The directory that `kvctl cluster` uses for this cluster. Empty if unknown. */
   readonly directory: string;
-  /** The states by the id of the replica. */
+  /** Process states by replica id. */
   readonly states: ReadonlyMap<number, NonNullable<ReplicaHealth['process']>>;
 }
 
@@ -16,8 +19,8 @@ export const UNKNOWN_PROCESSES: Processes = { directory: '', states: new Map() }
 const STATES = ['running', 'stopped', 'paused', 'cut-off'] as const;
 
 /**
- * UNKNOWN_PROCESSES when all replicas answer, and when nobody can say: kvctl does not run this cluster, or the token
- * may not ask.
+ * Returns UNKNOWN_PROCESSES if all replicas respond, or if the states are not available because kvctl does not manage
+ * this cluster or the token lacks permission.
  */
 export async function askProcesses(
   reports: readonly ReplicaReport[],
@@ -36,7 +39,7 @@ export async function askProcesses(
     );
     return { directory: typeof directory === 'string' ? directory : '', states };
   } catch {
-    // The output of `status` says everything else.
+    // The rest of the `status` output is still available.
     return UNKNOWN_PROCESSES;
   }
 }

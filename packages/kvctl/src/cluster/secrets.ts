@@ -1,9 +1,9 @@
 /**
- * The secrets of a secured cluster on this machine, in files beside its data:
+ * The secrets of a secure local cluster, stored next to its data:
  *
  *     DIR/secrets/ca.pem, ca.key                    its CA
- *     DIR/secrets/127.0.0.1.pem, 127.0.0.1.key      the certificate of all replicas
- *     DIR/secrets/admin.token                       the token of an admin
+ *     DIR/secrets/127.0.0.1.pem, 127.0.0.1.key      the certificate shared by all replicas
+ *     DIR/secrets/admin.token                       an admin token
  */
 import { type TlsDialler, tlsFor } from '@kvd/client';
 import { tokenIdOf } from '@kvd/protocol';
@@ -38,7 +38,7 @@ export class Secrets {
     return [...cert, '--tls-ca', this.caFile];
   }
 
-  /** The options with which kvctl may use the cluster. */
+  /** The options that kvctl needs to access the cluster. */
   get kvctlFlags(): string {
     return `--tls-ca ${this.caFile} --token-file ${this.tokenFile}`;
   }
@@ -60,12 +60,12 @@ export class Secrets {
     await this.#files.createCertificate(HOST, certificate, false);
   }
 
-  /** From now on this process shows the admin's token, unless it was given another one. */
+  /** Makes this process authenticate with the admin token, unless it was given another one. */
   useToken(): void {
     if (ownToken() === '' && existsSync(this.tokenFile)) takeTokenFrom(this.tokenFile);
   }
 
-  /** Turns rights on, if they are off. The file is written first, so that the token cannot be lost. */
+  /** Enables authentication if it is disabled. The token file is written first, so that the token cannot be lost. */
   async turnOn(endpoints: readonly string[], dataDirectory: string): Promise<void> {
     if (!existsSync(this.tokenFile)) writeFileSync(this.tokenFile, `${newToken()}\n`, { mode: 0o600 });
     this.useToken();

@@ -1,4 +1,4 @@
-/** `kvctl archive`: follows a cluster, and makes new clusters as it was at any moment. */
+/** `kvctl archive`: continuous archiving of a cluster, and point-in-time recovery into a new cluster. */
 import type { ArchiveReport } from '@kvd/store';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
 import { tellRestored, withStore } from '../backup/with-store.js';
@@ -142,7 +142,7 @@ async function show(
     bytes,
   };
   const gaps = stretches
-    // What comes after the last gap is of no use before there is a base.
+    // The log after the last gap is unusable until there is a base snapshot.
     .filter((stretch) => stretch !== last || parts.some(({ first }) => first > stretch.lastSlot + 1))
     .map((before, i) => {
       const base = stretches[i + 1]?.bases[0];

@@ -1,6 +1,6 @@
 /**
- * `kvctl auth` and `kvctl token`. A new token is made here, and only its id is sent: nobody but the reader of
- * stdout ever gets to know it.
+ * `kvctl auth` and `kvctl token`: authentication, tokens and permissions. A new token is generated locally and only its
+ * id is sent, so the secret appears nowhere but on stdout.
  */
 import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type Used } from '@kvd/protocol';
 import { ASKS } from '../cli/define/globals.js';
@@ -23,10 +23,10 @@ import { usage } from '../errors.js';
 import { objectsIn } from '../http.js';
 import { askRights, changeRights, newToken, recoverAdmin } from '../rights/rights-client.js';
 
-/** A new leader may have to be found first. */
+/** A leader election may have to finish first. */
 const RECOVER_MS = 15_000;
 
-/** A limit of a token. `none` takes it away. */
+/** A rate limit or quota of a token. `none` removes it. */
 const limit = (describe: string, reader: (given: string, flag: string) => number): Kind<number | undefined> =>
   read(`${describe}; or none`, (given, flag) => (given === 'none' ? 0 : reader(given, flag)));
 
@@ -105,7 +105,7 @@ export const ACCESS: Rows = {
     about: 'give a token exactly these rights, or other limits; its secret stays',
     uses: ASKS,
     has: rights,
-    // Its end and its limits stay, unless they are given. So do its rights, if only limits are.
+    // The expiry and limits are kept unless they are given. The permissions are kept if only limits are given.
     run: async (context, args) => {
       const limits = limitsIn(args);
       const { rate, rateBytes, maxKeys, maxBytes } = args;
@@ -143,7 +143,7 @@ export const ACCESS: Rows = {
   }),
 };
 
-/** The rights of the token, as /v1/auth takes them. */
+/** The permissions of the token, in the format of /v1/auth. */
 function rightsIn(args: Args<typeof rights>): JsonFields {
   const { write, writeOnly, range, role, admin } = args;
   const ranges: object[] = writeOnly.map((from) => ({
@@ -173,20 +173,21 @@ function hasRights(args: Args<typeof rights>): boolean {
   return args.admin || [args.read, args.write, args.writeOnly, args.range, args.role].flat().length > 0;
 }
 
-/** The name of the token and its limits, as /v1/auth takes them. */
+/** The name and limits of the token, in the format of /v1/auth. */
 function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof rights>): JsonFields {
   if (ttl !== undefined && spanOf(ttl) === 0)
     throw usage(`--ttl: '${ttl}' is no time; 90d, 12h, 30m and 60s are`);
   return { name, ends: ttl && Date.now() + spanOf(ttl), rate, rateBytes, maxKeys, maxBytes };
 }
 
-/** Prints the token when the cluster has it, and not before. */
+/** Generates a token and prints it only after the cluster has stored it. */
 async function tellToken(context: Context, name: string, body: (id: string) => unknown): Promise<void> {
   const token = newToken();
   try {
     await changeRights(context, body(tokenIdOf(token)));
   } catch (error) {
-    // The change may have been done although its answer was lost. Then this is the only copy of the secret.
+    // The change may have been applied although its response was lost. In that case this is the only copy of the
+    // secret.
     const asked = await askRights(context, false, token).catch(() => null);
     if (asked?.['name'] !== name) throw error;
   }
@@ -211,7 +212,7 @@ function tokenText(token: JsonFields): string {
   return `${String(name)}  ${may.join(', ')}${having}${password === true ? '  password' : ''}${end}${limitsText(token)}${heldText(held)}`;
 }
 
-/** What the token uses beside what it may. Empty: it has neither keys nor limits. */
+/** Formats the token's usage against its limits. Empty if it has neither keys nor limits. */
 function limitsText(token: JsonFields): string {
   const { rate, rateBytes, maxKeys, maxBytes } = token as Readonly<Record<string, number | undefined>>;
   const { keys = 0, bytes = 0 } = (token['used'] ?? {}) as Partial<Used>;
@@ -224,7 +225,10 @@ function limitsText(token: JsonFields): string {
   return parts.length === 0 ? '' : `  ${parts.join(', ')}`;
 }
 
-/** How much of the shared memory the token uses; empty: none, or older replicas do not report it. */
+/**
+ * Formats the token's use of the memory that all tokens share. Empty if it uses none, or if older replicas do not
+ * report it.
+ */
 function heldText(held: unknown): string {
   const { sessions = 0, leases = 0, idempotencyKeys = 0 } = (held ?? {}) as Readonly<Record<string, number>>;
   const counts = { sessions, leases, 'Idempotency-Keys': idempotencyKeys };

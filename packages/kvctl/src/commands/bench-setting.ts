@@ -1,4 +1,4 @@
-/** Checks the options of a run and fills in defaults that depend on other options. Pure. */
+/** Validates the options of a benchmark run and fills in defaults that depend on other options. Pure. */
 import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
 import { usage } from '../errors.js';
 import { workloadOf } from '@kvd/trials';
@@ -7,8 +7,8 @@ import { type BenchSetting, STAMP_BYTES, type Workload, type WorkloadName } from
 export const DURATION_MS = 10_000;
 const IN_FLIGHT = { closed: 64, open: 1_024 };
 /**
- * The keys and values that a connection may hold and queue, minus some room for the keys. (@kvd/client,
- * ConnectOptions)
+ * The bytes of keys and values that a connection may have in flight or queued, less an allowance for the keys
+ * (@kvd/client, ConnectOptions).
  */
 const WRITTEN_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -29,7 +29,7 @@ export interface BenchArgs {
   readonly keep: boolean;
 }
 
-/** @throws CliError usage when options do not go together */
+/** @throws CliError usage if options conflict */
 export function toSetting(args: BenchArgs): BenchSetting {
   const { connections, keys, rate } = args;
   const workload = workloadOf(args.workload, args.reads);
@@ -67,7 +67,7 @@ export function toSetting(args: BenchArgs): BenchSetting {
   };
 }
 
-/** The client refuses more than a connection may hold. The run would only measure refusals. */
+/** The client rejects requests beyond the capacity of a connection, so the run would measure only rejections. */
 function checkWritten({ mix }: Workload, inFlight: number, valueBytes: number): void {
   const values = mix.txn === undefined ? 1 : 2;
   const writes = Object.keys(mix).some((kind) => kind !== 'get' && kind !== 'scan');

@@ -1,4 +1,7 @@
-/** `kvctl cert`: makes and renews the certificates in the directory of a CA, and shows those of files and replicas. */
+/**
+ * `kvctl cert`: creates and renews the certificates in a CA directory, and shows the certificate of a file or a
+ * replica.
+ */
 import { certificatesIn, namesHost } from '@kvd/protocol';
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
@@ -30,7 +33,7 @@ const days = numberOr(
   DAYS_MAX,
 );
 
-/** Names with commas between them; the option may be given several times. */
+/** A repeatable option with comma-separated names. */
 const names = <T>(
   describe: string,
   parse: (option: string, name: string) => T,
@@ -58,7 +61,7 @@ export const CERT: Rows = {
       days,
       overwrite: flag('replace certificates and keys that exist; never those of the CA'),
     },
-    // It makes what is missing. A key without a certificate, as a crash may leave it, gets one.
+    // Creates only what is missing. A key without a certificate, as a crash may leave behind, gets one.
     run: async ({ out }, { dir, days, overwrite, hosts = [], also = [], client = [] }) => {
       if (hosts.length + client.length === 0)
         throw usage('say for whom: --hosts a,b,127.0.0.1 or --client NAME');
@@ -105,7 +108,7 @@ export const CERT: Rows = {
     about: 'renew all certificates of a CA',
     uses: [],
     has: { dir, days },
-    // The keys stay, so that a file is replaced at once and alone.
+    // Keys are kept, so each certificate file can be replaced atomically and on its own.
     run: async ({ out }, { dir, days }) => {
       const files = new CertificateFiles(dir);
       const owners = files.names();
@@ -170,11 +173,11 @@ export const CERT: Rows = {
   }),
 };
 
-/** @throws CliError usage when two owners would have the same files */
+/** @throws CliError usage if two subjects would have the same file names */
 function checkFileNames(owners: readonly string[]): void {
   const seen = new Set<string>();
   for (const name of owners) {
-    // Some file systems do not tell A from a.
+    // Some file systems are case-insensitive.
     const file = name.toLowerCase();
     if (file === CA) throw usage(`'${name}' would have the files of the CA; choose another name`);
     if (seen.has(file)) throw usage(`'${name}' is there twice, and each name has its own files`);
@@ -182,7 +185,7 @@ function checkFileNames(owners: readonly string[]): void {
   }
 }
 
-/** Returns what prints the certificate of a name. `written`: whether this command made its file. */
+/** Returns a function that prints the certificate of a name. `written` is true if this command wrote its file. */
 function teller(out: Output, files: CertificateFiles, nowMs: number) {
   return async (name: string, written: boolean): Promise<void> => {
     const certificate = files.readCertificate(name);
@@ -208,7 +211,7 @@ async function fromFile(file: string): Promise<readonly X509Certificate[]> {
   }
 }
 
-/** Takes any certificate, also one that clients would refuse: it is only shown. */
+/** Accepts any certificate, even one that clients would reject, because it is only displayed. */
 async function fromReplica(address: string, { timeoutMs }: Context): Promise<X509Certificate> {
   const host = hostOf(address);
   const socket = connectTls({
@@ -238,7 +241,7 @@ async function fromReplica(address: string, { timeoutMs }: Context): Promise<X50
   }
 }
 
-/** Why a port that answers shows no certificate. */
+/** Explains why a port that accepts connections presented no certificate. */
 function whyNone({ code, message, reason }: NodeJS.ErrnoException & { reason?: string }): string {
   const why = reason ?? message;
   if (code === 'ECONNRESET' || /wrong version number|packet length/i.test(why))

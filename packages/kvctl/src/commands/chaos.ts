@@ -1,4 +1,4 @@
-/** `kvctl chaos`: shows and sets how running replicas fail on purpose. */
+/** `kvctl chaos`: shows and changes the fault injection settings of running replicas. */
 import { ASKS } from '../cli/define/globals.js';
 import { flag, fraction, HOUR_MS, maybe, number } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
@@ -69,7 +69,10 @@ export const CHAOS: Rows = {
   }),
 };
 
-/** Finds a replica by its number. @throws CliError unavailable when it does not answer */
+/**
+ * Finds a replica by id.
+ * @throws CliError unavailable if it does not respond
+ */
 async function replicaOf(context: Context, id: number): Promise<ReplicaReport> {
   const reports = await context.replicas();
   const report = reports.find((candidate) => candidate.id === id);
@@ -82,7 +85,7 @@ async function replicaOf(context: Context, id: number): Promise<ReplicaReport> {
   throw unavailable(`no replica ${id} is known at ${context.endpoints.join(', ')}${why}`);
 }
 
-/** Returns the body of the answer. */
+/** Returns the response body. */
 async function call(
   { timeoutMs, tls }: Context,
   { id, address }: ReplicaReport,

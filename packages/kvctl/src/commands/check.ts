@@ -1,4 +1,7 @@
-/** `kvctl check`: judges a recorded history, in any format of the checker. Asks no replica. */
+/**
+ * `kvctl check`: runs the consistency checker on a recorded history, in any format that it supports. Contacts no
+ * replica.
+ */
 import {
   checkHistory,
   type Format,
@@ -28,7 +31,9 @@ export interface CheckArgs {
   readonly timeLimit: number;
 }
 
-/** Exits with 0 when the history is right, 1 when it is wrong, and 5 when there was no time to decide. */
+/**
+ * Exits with 0 if the history is valid, 1 if it has a violation, and 5 if the time limit was reached before a verdict.
+ */
 export async function check(context: Context, args: CheckArgs): Promise<ExitCode> {
   const startMs = performance.now();
   const { history, report } = await judge(args);
@@ -65,7 +70,7 @@ async function judge({
   }
 }
 
-/** Adds the reason when the checker says that a line is not JSON. */
+/** Adds the parser's reason when the checker reports that a line is not JSON. */
 function whyNoJson(error: unknown, text: string, line: number): unknown {
   if (!(error instanceof HistoryError) || !error.message.endsWith('not JSON')) return error;
   try {

@@ -1,4 +1,4 @@
-/** `kvctl cluster`: runs a cluster of processes on this machine, which outlives the command. */
+/** `kvctl cluster`: manages a local cluster, whose processes outlive the command. */
 import { flag, number, oneOf, readOr, wholeNumber } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
 import { type AnyRow, command, type Kind, type Rows } from '../cli/table.js';
@@ -14,7 +14,7 @@ import { textOf } from '../replicas.js';
 import { until } from '../stop.js';
 import { ROLES } from './chaos.js';
 
-/** Time until the cluster answers: processes start, verify their directories, and elect a leader. */
+/** Time allowed for the cluster to become ready: the processes start, verify their directories, and elect a leader. */
 const READY_MS = 60_000;
 
 const SLOW_MS_MAX = 60_000;
@@ -34,14 +34,14 @@ const replica = readOr('the number of the replica, or leader', undefined, (given
 });
 const role = oneOf(ROLES, `one of ${ROLES.join(', ')}`);
 
-/** The state that a replica is in before an action that undoes another one, and after a signal. */
+/** The state of a replica before an action that undoes another one, and (below) its state after a signal. */
 const STATE_BEFORE: Readonly<Record<string, ReplicaProcess['state']>> = {
   resume: 'paused',
   reconnect: 'cut-off',
 };
 const STATE_AFTER: typeof STATE_BEFORE = { pause: 'paused', resume: 'running' };
 
-/** The row of a command that does `action` to one replica. */
+/** Builds the table row of a command that applies `action` to one replica. */
 const onReplica = (action: string, about: string, more?: Readonly<Record<string, Kind<unknown>>>): AnyRow =>
   command({
     about,
@@ -184,8 +184,8 @@ export const CLUSTER: Rows = {
 };
 
 /**
- * Starts replicas, and waits until they answer requests. With --timeout the wait includes the start. Without it a replica
- * may verify its disk for any time, and then has READY_MS.
+ * Starts replicas and waits until they are ready. With --timeout, the wait includes startup. Without it, a replica may
+ * take any time to verify its disk, and then has READY_MS.
  */
 async function start({ args }: Context, cluster: LocalCluster, ids: readonly number[]): Promise<void> {
   await cluster.start(ids);

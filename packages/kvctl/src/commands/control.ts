@@ -1,12 +1,12 @@
 /**
- * `kvctl cluster control`: breaks and mends a local cluster as lines of JSON on stdin ask for. A replica runs it
- * for its console (packages/kvd/src/local/local-cluster.ts), which sends what `POST /v1/local` takes:
+ * `kvctl cluster control`: injects and clears faults in a local cluster, driven by JSON lines on stdin. A replica runs
+ * it on behalf of its console (packages/kvd/src/local/local-cluster.ts), and forwards the bodies of `POST /v1/local`:
  *
  *     {"id":1}                              {"id":1,"directory":"…","replicas":[…],…}
  *     {"id":2,"do":"kill","replica":3}      {"id":2}
  *     {"id":3,"do":"kill","replica":9}      {"id":3,"refused":"there is no replica 9; …"}
  *
- * When stdin ends it finishes what it has begun, although the replica that asked may be gone by then.
+ * When stdin closes, requests in progress are completed, although the replica that sent them may be gone by then.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { DRILLS } from '@kvd/trials/drill';
@@ -22,15 +22,15 @@ import type { Context } from '../context.js';
 import { describeError, EXIT, exitCodeOf, refused, usage } from '../errors.js';
 import { parseObject } from '../http.js';
 
-/** How long a replica that listens may take to get ready before that is taken for done. */
+/** How long to wait for a listening replica to become ready before the restart is reported as done anyway. */
 const STARTED_MS = 3_000;
 
 export async function clusterControl({ out }: Context, dir: string): Promise<void> {
-  /** The last piece of work on each replica. The next one on the same replica waits for it. */
+  /** The latest action on each replica. Actions on the same replica are serialized. */
   const last = new Map<number, Promise<void>>();
 
   async function answer(asked: JsonFields): Promise<JsonFields | void> {
-    // The layout may have changed since the last time.
+    // The layout may have changed since the previous request.
     const cluster = openExisting(dir);
     const authorization = typeof asked.authorization === 'string' ? asked.authorization : '';
     if (asked.do === undefined) return shown(cluster);
@@ -79,7 +79,7 @@ function shown(cluster: LocalCluster): JsonFields {
   return { directory: cluster.dir, replicas, drills, cuts };
 }
 
-/** Resolves once the replica is ready, or runs without getting ready soon: the others may be down. */
+/** Resolves once the replica is ready, or is running but not ready in time, since the others may be down. */
 async function restart(cluster: LocalCluster, id: number): Promise<void> {
   await cluster.stop(id);
   await cluster.start([id]);
@@ -88,21 +88,21 @@ async function restart(cluster: LocalCluster, id: number): Promise<void> {
   });
 }
 
-/** Groups of replicas that do not reach each other. */
+/** The sides of a network partition: groups of replicas that cannot reach each other. */
 type Sides = readonly (readonly number[])[];
 
-/** A link that is cut. It is noted in DIR/cuts.json, so that every page can show it. */
+/** A severed network link. It is recorded in DIR/cuts.json, so that every console page can show it. */
 interface Cut {
   readonly between: readonly number[];
-  /** The processes at both ends. The link is mended when both are gone. */
+  /** The pids at both ends. The link is healed once both processes are gone. */
   readonly pids: readonly (number | null)[];
   readonly untilMs: number;
 }
 
 /**
- * Both ends cut a link themselves, and mend it after a while.
+ * Creates a network partition. Each end severs the link itself and heals it after `seconds`.
  *
- * @throws CliError when a replica is missing or on two sides, or when it refuses
+ * @throws CliError if a replica does not exist, is on two sides, or rejects the request
  */
 async function cutLinks(
   cluster: LocalCluster,
@@ -112,7 +112,7 @@ async function cutLinks(
 ): Promise<void> {
   const ids = sides.flat().map((id) => cluster.check(id));
   if (new Set(ids).size < ids.length) throw usage('a replica can only be on one side of a cut');
-  // A link is cut at the end that runs, if the other replica does not.
+  // If one end of a link is not running, the link is severed at the other end only.
   const able = cluster.idsOf('running', 'cut-off').filter((id) => ids.includes(id));
   if (able.length === 0) throw refused('none of these replicas runs');
   const ms = seconds * 1000;
@@ -128,7 +128,7 @@ async function cutLinks(
   ]);
 }
 
-/** Mends all links before their time. */
+/** Heals all links early. */
 async function mendLinks(cluster: LocalCluster, authorization: string): Promise<void> {
   await Promise.all(
     cluster.idsOf('running', 'cut-off').map((id) => setFaults(cluster, id, { mend: true }, authorization)),

@@ -1,4 +1,7 @@
-/** `kvctl drill`: inflicts faults on a cluster of real processes under load, and judges what clients saw. */
+/**
+ * `kvctl drill`: injects faults into a cluster of real processes under load, and checks the history that the clients
+ * observed.
+ */
 import { NotBegun, SEED_MAX } from '@kvd/trials';
 import {
   type Drill,
@@ -77,7 +80,10 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
   return results.some((result) => result.verdict === 'failed') ? EXIT.negative : EXIT.done;
 }
 
-/** Finds the drills to run. @throws CliError usage when there is none, or when it needs more replicas */
+/**
+ * Selects the drills to run.
+ * @throws CliError usage if there is no such drill, or if it needs more replicas
+ */
 function choose({ name, replicas }: DrillArgs): readonly Drill[] {
   if (name === 'all') return DRILLS;
   const drill = DRILLS.find((known) => known.name === name);
@@ -90,7 +96,10 @@ function choose({ name, replicas }: DrillArgs): readonly Drill[] {
   return [drill];
 }
 
-/** Fails now, and not after an hour of drills. @throws CliError usage */
+/**
+ * Checks up front that the report can be written, not after an hour of drills.
+ * @throws CliError usage
+ */
 async function checkReport(file: string | undefined): Promise<void> {
   if (file === undefined) return;
   try {
@@ -137,7 +146,7 @@ async function runOne(
   }
 }
 
-/** Removes all data but that of failed drills. */
+/** Removes all data except that of failed drills. */
 function removeWhatIsNotKept(dir: string, results: readonly DrillResult[]): void {
   const kept = results.flatMap((result) =>
     result.verdict === 'failed' && result.scratch !== null ? [path.basename(result.scratch)] : [],
@@ -149,13 +158,13 @@ function removeWhatIsNotKept(dir: string, results: readonly DrillResult[]): void
 }
 
 /**
- * Cleans up when the process ends early: at Ctrl-C, or when its terminal or the reader of its output is gone.
- * The replicas end with this process, and only the data of failed drills stays. Until the returned function
- * is called, the exit code is "unknown".
+ * Cleans up if the process exits early: on Ctrl-C, or when its terminal or the reader of its output goes away. The
+ * replicas exit with this process, and only the data of failed drills is kept. Until the returned function is called,
+ * the exit code is "unknown".
  */
 function tidyUpAtTheEnd(dir: string, results: readonly DrillResult[]): () => void {
   const onSignal = (signal: NodeJS.Signals): void => process.exit(exitCodeOfSignal(signal));
-  // Runs last. Handlers that end replicas and unmount disks are put before it.
+  // Runs last. The handlers that stop replicas and unmount disks are registered ahead of it.
   const onExit = (): void => {
     try {
       removeWhatIsNotKept(dir, results);

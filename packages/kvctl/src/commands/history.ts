@@ -1,6 +1,7 @@
 /**
- * `kvctl log` and `blame` show what was done to keys, by whom and why, and `explain` how it went through the replicas.
- * `outcome` tells what became of an operation. `compact` sets how much history is kept.
+ * Commands for the key history (audit log). `kvctl log` and `blame` show what was done to keys, by whom and why.
+ * `explain` traces a change through the replicas. `outcome` reports whether an operation was applied. `compact`
+ * compacts the history or sets its retention.
  */
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
 import { historySentence } from '@kvd/health';
@@ -50,7 +51,7 @@ export const HISTORY: Rows = {
       if (limit !== undefined && last !== undefined) throw usage('--limit and --last exclude each other');
       const range = key === undefined ? { prefix: context.bytes(prefix) } : { key: context.key(key) };
       await context.withClient(async (client) => {
-        // It begins after the last revision before that time.
+        // Start after the last revision before that time.
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
         const asked = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
         let isEmpty = true;
@@ -104,7 +105,7 @@ export const HISTORY: Rows = {
         'GET',
         `/v1/slots?${asked.join('=')}`,
       );
-      // Of the commands in the slot: the operation, or the last that changed the key.
+      // Of the commands in the slot, pick the requested operation, or the last one that changed the key.
       const about = line.commands.findLast((change) =>
         key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
       );
@@ -185,14 +186,14 @@ function changesKey(change: Change, key: Uint8Array): boolean {
 }
 
 /**
- * The first read goes back this many revisions for each one that is wanted. Each further read goes back this
- * many times further.
+ * The first read goes back this many revisions for each one requested. Each further read multiplies the distance by
+ * this factor.
  */
 const LOOK_BACK = 4;
 
 /**
- * Returns the last `count` revisions, the oldest first. A history can only be read forwards, so it is read in
- * parts, from the present backwards.
+ * Returns the last `count` revisions, oldest first. The history can only be read forward, so it is read in chunks,
+ * working backward from the current revision.
  */
 async function lastOf(client: KvdClient, options: HistoryOptions, count: number): Promise<HistoryRevision[]> {
   const { fromRevision: oldest = 1, signal } = options;
@@ -212,7 +213,7 @@ async function lastOf(client: KvdClient, options: HistoryOptions, count: number)
       await readToEnd({ ...options, fromRevision: start });
     } catch (error) {
       if (!isCompacted(error) || start === options.fromRevision) throw error;
-      // The history does not go back so far. Read all that is kept.
+      // The history is compacted past that point. Read everything that is retained.
       const { fromRevision: _, ...all } = options;
       await readToEnd(all);
       break;
@@ -224,7 +225,7 @@ async function lastOf(client: KvdClient, options: HistoryOptions, count: number)
 
 const isCompacted = (error: unknown): boolean => error instanceof KvdError && error.code === 'KVD_COMPACTED';
 
-/** Shows who set the present value of the key. */
+/** Shows who set the current value of the key. */
 async function blamePresent(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
   const entry = await client.get(key);
   if (entry === undefined)
@@ -245,7 +246,7 @@ async function blamePresent(context: Context, client: KvdClient, key: Uint8Array
   return EXIT.negative;
 }
 
-/** Shows every value and deletion that is kept, the oldest first. */
+/** Shows every retained value and deletion, oldest first. */
 async function blameAll(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
   let isKnown = false;
   for await (const done of client.history({ key })) {
@@ -260,7 +261,7 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
   return EXIT.negative;
 }
 
-/** Nothing was found. If that may be because it is forgotten, this says how far back the history goes. */
+/** Called when nothing was found. If compaction may be the cause, reports how far back the history goes. */
 async function tellHowFar(context: Context): Promise<void> {
   const sentence = historySentence(await anyStatus(context));
   if (/\d/.test(sentence)) context.out.note(`kvctl: ${sentence}`);

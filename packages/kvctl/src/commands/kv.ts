@@ -1,4 +1,4 @@
-/** The commands that work on keys: `kvctl put`, `get`, `del`, `scan`, `search` and `txn`. */
+/** The key-value commands: `kvctl put`, `get`, `del`, `scan`, `search` and `txn`. */
 import { type Entry, KvdError } from '@kvd/client';
 import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
@@ -15,14 +15,14 @@ import { askCluster } from '../replicas.js';
 import { parseTxnText } from '../script/txn-text.js';
 import { revisionOf } from './restore.js';
 
-/** Room for two digits a byte, and for line ends. */
+/** Allows for two digits per byte, plus line breaks. */
 const ENCODED_BYTES_MAX = 3 * VALUE_BYTES_MAX;
 const DELETE_ALL = `echo '{"then":[{"deleteRange":{"from":""}}]}' | kvctl txn -`;
 
-/** JSON is longer than the request that it becomes. HTTP has the same limit. */
+/** The JSON is larger than the request it is encoded into. The HTTP API has the same limit. */
 const TXN_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
-/** Hits of one answer, which has at most 1 MiB even if they have long keys full of control characters. */
+/** Hits per response. This keeps a response within 1 MiB even for long keys full of control characters. */
 const PAGE_HITS = 32;
 
 export const KEY_COMMANDS: Rows = {
@@ -46,7 +46,7 @@ export const KEY_COMMANDS: Rows = {
       if (ifAbsent && ifRevision !== undefined)
         throw usage('--if-absent and --if-revision exclude each other');
       const keyBytes = context.key(key);
-      // Read before connecting, so that a slow producer does not use up the time of the operation.
+      // Read before connecting, so that a slow producer does not use up the operation's timeout.
       const bytes = value === '-' ? await readValue(context.encoding) : context.bytes(value);
       const options = {
         ...context.note,
@@ -55,7 +55,7 @@ export const KEY_COMMANDS: Rows = {
         ...(ifAbsent && { ifAbsent }),
       };
       await context.withClient(async (client) => {
-        // Nobody renews this lease.
+        // This lease is never renewed.
         const own = ttlMs === undefined ? undefined : await client.lease.grant({ ttlMs });
         try {
           const { revision } = await client.put(keyBytes, bytes, {
@@ -64,7 +64,7 @@ export const KEY_COMMANDS: Rows = {
           });
           await context.out.result({ revision, lease: own?.id.toString() }, `revision ${revision}`);
         } catch (error) {
-          // When the outcome is unknown, the key may be there, and needs its lease.
+          // If the outcome is unknown, the key may exist and still needs its lease.
           if (error instanceof KvdError && error.outcome === 'not-done')
             await own?.revoke().catch(() => undefined);
           throw error;
@@ -88,7 +88,7 @@ export const KEY_COMMANDS: Rows = {
       const wanted = keys.map((key) => context.key(key));
       return context.withClient(async (client) => {
         const then = await revisionOf(context, client, past);
-        // All values are of one revision.
+        // Read all values at the same revision.
         const revision = then ?? (wanted.length > 1 ? await client.revision() : undefined);
         const when = then === undefined ? '' : ` at revision ${then}`;
         let exitCode: ExitCode = EXIT.done;
@@ -115,14 +115,14 @@ export const KEY_COMMANDS: Rows = {
       if ((key === undefined) === (prefix === undefined)) throw usage('del needs either KEY or --prefix P');
       if (prefix !== undefined && ifRevision !== undefined)
         throw usage('--if-revision goes with KEY, not with --prefix');
-      // In a script an empty prefix is a variable that was not set.
+      // In a script, an empty prefix usually comes from an unset variable.
       if (prefix === '') throw usage(`--prefix needs at least one byte; to delete every key: ${DELETE_ALL}`);
       const target = key === undefined ? { prefix: context.bytes(prefix) } : context.key(key);
       await context.withClient(async (client) => {
         const { revision, deleted } = await client.delete(target, {
           ...context.note,
           ...defined({ ifRevision }),
-          // Too many keys for one revision take several.
+          // Use several revisions if there are too many keys for one.
           inParts: true,
           onPart: (part) => context.out.note(`deleted ${part.deleted} so far`),
         });
@@ -178,7 +178,7 @@ export const KEY_COMMANDS: Rows = {
       limit: number('print at most this many entries [all]'),
     },
     more: 'It prints the values around the text. Exits with 1 when nothing is found.',
-    // The replica searches, and only what it found is sent.
+    // The search runs on the replica, which sends only the matches.
     run: async (
       context,
       { keys, values, prefix, ignoreCase, limit = Number.POSITIVE_INFINITY, text: typed },
@@ -229,7 +229,7 @@ export const KEY_COMMANDS: Rows = {
       await context.withClient(async (client) => {
         const result = await client.transact(parts, context.note);
         await context.out.result(txnFields(result), txnText(result));
-        // A script must not go on as if it had been done.
+        // Fail, so that a script does not continue as if the transaction had been applied.
         if (!result.succeeded && parts.failure.length === 0)
           throw new KvdError('KVD_CONDITION_FALSE', '"if" is false and there is no "else": nothing was done');
       });
@@ -237,7 +237,7 @@ export const KEY_COMMANDS: Rows = {
   }),
 };
 
-/** Reads a value from stdin: as it is, or decoded from hex or base64, which tools break into lines. */
+/** Reads a value from stdin, either raw or decoded from hex or base64, which tools wrap into lines. */
 export async function readValue(encoding: Encoding): Promise<Uint8Array> {
   if (encoding === 'text') return readAll('-', VALUE_BYTES_MAX);
   const text = (await readText('-', ENCODED_BYTES_MAX)).replaceAll(/\s+/g, '');
@@ -248,13 +248,13 @@ export async function readValue(encoding: Encoding): Promise<Uint8Array> {
   }
 }
 
-/** A value that is text without a line end gets one, unless `raw` is set. */
+/** Appends a newline to a text value that lacks one, unless `raw` is set. */
 async function showValue(context: Context, entry: Entry, raw: boolean): Promise<void> {
   const { out } = context;
   if (out.format === 'json') return out.result(entryFields(entry));
   const { value } = entry;
   const isText = isUtf8(value);
-  // Anybody may have written the value, and a terminal obeys escape sequences.
+  // The value is untrusted, and a terminal interprets escape sequences.
   if (out.isTerminal && !raw) await out.write(isText ? escaped(entry.text()) : `${context.shown(value)}\n`);
   else await out.write(value);
   if (!raw && isText && value.at(-1) !== 10) await out.write('\n');

@@ -1,4 +1,7 @@
-/** `kvctl load` stores the entries of a file or of an etcd, and `kvctl dump` prints entries as a file that load reads. */
+/**
+ * Import and export. `kvctl load` imports entries from a file or from etcd, and `kvctl dump` prints entries in a format
+ * that load reads.
+ */
 import { bytesField, leaseField } from '@kvd/protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { AUTO, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
@@ -67,7 +70,7 @@ export const LOAD: Rows = {
       await context.withClient(async (client) => {
         for await (const { keyBytes, value, lease } of client.scan(range)) {
           isEmpty = false;
-          // The field `lease` keeps load from making the key permanent.
+          // The `lease` field keeps load from making the key permanent.
           const line = {
             ...bytesField('key', keyBytes),
             ...bytesField('value', value),
@@ -77,7 +80,7 @@ export const LOAD: Rows = {
           await context.out.write(`${JSON.stringify(line)}\n`);
         }
       });
-      // Whoever names a file here would believe that it was written.
+      // A user who passes a file name here would otherwise assume that the file was written.
       if (isEmpty && prefix) context.out.note(`kvctl: no key begins with '${prefix}'; a dump goes to stdout`);
       if (leased > 0)
         context.out.note(
@@ -87,12 +90,12 @@ export const LOAD: Rows = {
   }),
 };
 
-/** Each key of a load is a revision. About so many bytes of a file are one key, at least. */
+/** Each loaded key creates a revision. One key takes roughly at least this many bytes of a file. */
 const KEY_BYTES_MIN = 20;
-/** A smaller file does no harm worth a question to the cluster. */
+/** For smaller files, the history check is not worth a request to the cluster. */
 const LARGE_BYTES = 256 * 1024;
 
-/** Says beforehand when a file of this size may push older changes out of the history. */
+/** Warns in advance if loading a file of this size may evict older changes from the history. */
 async function warnOfHistory(context: Context, length: number): Promise<void> {
   if (length < LARGE_BYTES) return;
   const { history = {} } = await anyStatus(context);
@@ -117,7 +120,7 @@ async function load(
   { format, under, lease, fromLine }: Args<typeof has>,
 ): Promise<void> {
   const { encoding, note, stop, out } = context;
-  // In a script an empty name is a variable that was not set.
+  // In a script, an empty name usually comes from an unset variable.
   if (under === '') throw usage('--under needs the name of a folder');
   await checkInput(file);
   const took = stopwatch();
@@ -138,7 +141,7 @@ async function load(
   await out.result({ loaded, ...(leftOut > 0 && { leftOut }), ms }, `loaded ${loaded} entries in ${time}`);
 }
 
-/** Moves the keys and leases of an etcd, and compares both at the end. */
+/** Migrates the keys and leases of an etcd cluster, then compares the two stores. */
 async function loadFrom(
   context: Context,
   { from: url = '', fromUser: user = '', ...args }: Args<typeof has>,
@@ -150,7 +153,7 @@ async function loadFrom(
     cert: readPem('cert', args.fromCert),
     key: readPem('key', args.fromKey),
   };
-  // Not an option, because everybody on the machine can read those.
+  // Not an option, because command lines are visible to every user of the machine.
   const password = process.env.KVCTL_FROM_PASSWORD ?? '';
   const etcd = new EtcdGateway({ url, user, password, tls }, context.stop);
   const took = stopwatch();

@@ -1,7 +1,8 @@
 /**
- * `kvctl lease`, `lock` and `elect`. The last two hold a lock or a leadership while a program runs, or until stdin closes.
- * The program's own writes are not fenced automatically. It gets the token, and is fenced when its transactions compare
- * that with the createRevision of the holder's key.
+ * `kvctl lease`, `lock` and `elect`: leases, distributed locks and leader election. The last two hold a lock or
+ * leadership while a program runs, or until stdin closes. The program's own writes are not fenced automatically. It
+ * receives the fencing token, and is fenced if its transactions compare the token with the createRevision of the
+ * holder's key.
  */
 import { type Entry, type KvdClient, KvdError, type LeaseStatus } from '@kvd/client';
 import { bytesField, type JsonFields, leaseJson } from '@kvd/protocol';
@@ -15,7 +16,7 @@ import { isPlaceInQueue } from '../load/entry.js';
 import { runProgram } from '../program/program.js';
 import { anyAborted, type Stop } from '../stop.js';
 
-/** Time to find out who has a lock. Without a majority there is no answer. */
+/** Timeout for looking up the holder of a lock. Without a majority there is no response. */
 const OWNER_MS = 1_000;
 
 const DEFAULT_LOCK_TTL = '10';
@@ -32,7 +33,7 @@ export const LEASES: Rows = {
     more: 'kvctl put --lease attaches keys, which are deleted when the lease ends.',
     run: (context, { seconds: ttlMs }) =>
       context.withClient(async (client) => {
-        // kvctl does not renew the lease, which outlives this process. Who needs it longer renews it.
+        // kvctl does not renew the lease, which outlives this process. A user who needs it for longer must renew it.
         const lease = String((await client.lease.grant({ ttlMs, ...context.note })).id);
         await context.out.result({ lease, ttlMs }, lease);
       }),
@@ -153,22 +154,22 @@ function tellLease(
   return out.result(leaseJson({ lease: id, ttlMs, remainingMs, keys }, withKeys), lines.join('\n  '));
 }
 
-/** A lock or a leadership that is wanted. */
+/** A lock or leadership to acquire. */
 interface Wish {
   readonly kind: 'lock' | 'election';
   readonly name: string;
   readonly ttlMs: number;
-  /** The program to run. Empty: it is held until stdin closes. */
+  /** The program to run. If empty, the lock is held until stdin closes. */
   readonly words: readonly string[];
-  /** More for the line of JSON. */
+  /** Extra fields for the JSON output. */
   readonly fields?: JsonFields;
 }
 
 interface Held {
-  /** The condition for writes under this lock: the createRevision of `key` is still the token. */
+  /** The fencing token. Writes under this lock must check that the createRevision of `key` still equals it. */
   readonly token: number;
   readonly key: string;
-  /** Fires when it is lost. */
+  /** Aborts when the lock or leadership is lost. */
   readonly signal: AbortSignal;
 }
 
@@ -183,7 +184,7 @@ function holding(
   const { out, note, isShell } = context;
   if (words.length === 0 && isShell) throw usage('in the shell this needs -- and a program to run');
   return context.untilStopped(async (client, stop) => {
-    // Without --timeout, waiting has no end.
+    // Without --timeout, wait indefinitely.
     const options = { ttlMs, ...note, ...defined({ timeoutMs: context.args.timeout }), signal: stop.signal };
     const [{ token, key, signal }, giveBack] = await unlessTaken(
       client,
@@ -191,7 +192,7 @@ function holding(
       acquire(client, options),
     );
     try {
-      // A signal may have come before the program could hear of it.
+      // A signal may have arrived before the program existed to receive it.
       if (stop.by !== null) return stop.exitCode;
       let exitCode: ExitCode;
       if (words.length > 0) {
@@ -214,11 +215,11 @@ function holding(
         await untilClosed(signal, stop);
         exitCode = stop.by === null ? EXIT.done : stop.exitCode;
       }
-      // The loss is an error whatever the program did: it may have run at the same time as the next holder.
+      // Losing the lock is an error regardless of the program's result: it may have overlapped with the next holder.
       signal.throwIfAborted();
       return exitCode;
     } finally {
-      // When it cannot be given back, its lease ends by itself, and nobody waits longer than that.
+      // If the release fails, the lease expires on its own, so waiters are delayed by at most the TTL.
       if (!signal.aborted)
         await giveBack().catch((error: unknown) =>
           out.note(
@@ -230,8 +231,8 @@ function holding(
 }
 
 /**
- * Tells a lock that stayed taken from a cluster that could not be asked. Both end the time of --timeout.
- * @throws KvdError KVD_CONDITION_FALSE: somebody else has it
+ * Distinguishes a lock that stayed held from an unreachable cluster. Both cause --timeout to expire.
+ * @throws KvdError KVD_CONDITION_FALSE: another client holds the lock
  */
 async function unlessTaken<T>(client: KvdClient, queue: string, acquired: Promise<T>): Promise<T> {
   try {
@@ -245,7 +246,7 @@ async function unlessTaken<T>(client: KvdClient, queue: string, acquired: Promis
   }
 }
 
-/** The value of the first one in the queue. Undefined: nobody is there. */
+/** Returns the value of the first entry in the lock's wait queue, or undefined if the queue is empty. */
 async function ownerIn(client: KvdClient, queue: string): Promise<Uint8Array | undefined> {
   let first: Entry | undefined;
   for await (const entry of client.scan({ prefix: queue, timeoutMs: OWNER_MS })) {

@@ -1,4 +1,4 @@
-/** `kvctl member`: lists the members, changes them, and explains what a change would do. */
+/** `kvctl member`: lists the members, changes the membership, and previews a change (dry run). */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from '../context.js';
@@ -15,7 +15,7 @@ const POLL_MS = 100;
 
 export interface ChangeOptions {
   readonly force: boolean;
-  /** How long to wait until the change is done. 0: only until it is in the log. */
+  /** How long to wait for the change to complete. 0 waits only until it is in the log. */
   readonly waitMs: number;
 }
 
@@ -48,8 +48,8 @@ export async function memberPlan(
 }
 
 /**
- * Changes the members and waits until that is done. Exits with 1 when it takes longer than `waitMs`. The
- * change goes on then.
+ * Changes the membership and waits for completion. Exits with 1 if that takes longer than `waitMs`; the change then
+ * continues in the background.
  */
 export async function memberChange(
   context: Context,
@@ -59,7 +59,7 @@ export async function memberChange(
   const client = await clientOf(context);
   if (change.type === 'move-leader') {
     if (waitMs > 0) return memberMoveLeader(context, client, change, waitMs);
-    // Finds a replica that answers, because the request gives all of its time to the first one.
+    // Find a responsive replica first, because the request spends its whole timeout on the first one it tries.
     await client.ask();
   }
   const asked = await client.request({ change, plan: false, force });
@@ -72,7 +72,7 @@ export async function memberChange(
     const report = await waitUntilDone(context, client, { change, asked, waitMs, stop });
     if (report === null) return stop.by === null ? EXIT.negative : stop.exitCode;
     const { message, steps } = asked;
-    // It may have been removed earlier, or be a slip of the pen.
+    // The replica may have been removed earlier, or the id may be a typo.
     const wasNone = change.type === 'remove' && steps.length === 0 && message !== 'chosen';
     const done = wasNone ? `${message}: nothing was changed` : doneText(change, report);
     const text = `${done}\n${toleranceText(report.tolerance)}`;
@@ -83,7 +83,10 @@ export async function memberChange(
   }
 }
 
-/** Exits with 1 when another replica leads in the end. Nothing goes on in the background then. */
+/**
+ * Leadership transfer. Exits with 1 if a different replica ends up as leader; nothing continues in the background in
+ * that case.
+ */
 async function memberMoveLeader(
   { out, stop }: Context,
   client: MembersClient,
@@ -112,7 +115,7 @@ interface Waiting {
   readonly stop: Stop;
 }
 
-/** Returns null when it was not done in time, or was interrupted. */
+/** Returns null on timeout or interruption. */
 async function waitUntilDone(
   context: Context,
   client: MembersClient,

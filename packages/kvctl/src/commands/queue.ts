@@ -1,4 +1,4 @@
-/** The commands of `kvctl queue`. */
+/** Implements the `kvctl queue` commands: adding, processing, inspecting and scheduling jobs. */
 import {
   type Job,
   type JobState,
@@ -37,7 +37,10 @@ interface TermArgs {
   readonly keep: number | undefined;
 }
 
-/** Makes a command that does something with a queue. Where `act` returns why it could not, that is a negative answer. */
+/**
+ * Builds a command that operates on a queue. If `act` returns a string, it describes what was not found, and the
+ * command exits with a negative result.
+ */
 const onQueue =
   <Args>(act: (queue: Queue, args: Args, context: Context) => Promise<string | void>) =>
   (context: Context, args: Args & QueueArgs): Promise<ExitCode> =>
@@ -81,7 +84,7 @@ async function dataOf({ encoding }: Context, { data }: TermArgs): Promise<JsonTe
 interface QueueWorkArgs extends QueueArgs {
   readonly concurrency: number;
   readonly ttlMs: number;
-  /** End after so many attempts. */
+  /** Exit after this many attempts. */
   readonly limit: number;
   readonly program: readonly string[];
 }
@@ -102,7 +105,7 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
         const exitCode = await runProgram({
           words: program,
           env: { KVD_JOB_ID: job.id, KVD_JOB_ATTEMPT: String(job.attempt) },
-          // A text is there as it is, all else as JSON in one line.
+          // A string is passed as it is, anything else as single-line JSON.
           input: `${typeof job.data === 'string' ? job.data : inOneLine(new JsonText(job.text()))}\n`,
           permit: { signal: job.signal, ttlMs },
           stop,
@@ -115,7 +118,7 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
         throw new Error(why);
       };
       const worker = client.queue(name).work(handle, { concurrency, ttlMs, onFailed: () => undefined });
-      // With a listener of its own, the worker leaves it to this command to report its failure.
+      // With a listener attached, the worker leaves the reporting of its failure to this command.
       worker.signal.addEventListener('abort', () => enough.abort());
       await anyAborted(stop.signal, enough.signal);
       await worker.close();
@@ -133,11 +136,13 @@ export const queueStatus = onQueue(async (queue, _, { out }) => {
   await out.result({ ...status, ...(paused && { paused }), ...(limit && { limit }) }, lines.join('\n'));
 });
 
-/** A field of a job or schedule as compact JSON, however deeply it is nested. Null: there is no such field. */
+/**
+ * Returns a field of a job or schedule as compact JSON, however deeply it is nested, or null if there is no such field.
+ */
 const fieldOf = (json: string, name: string): string | null =>
   canonicalJson(jsonMembers(json).get(name) ?? '');
 
-/** The first line of an error. Programs that move jobs by hand may store any JSON there. */
+/** The first line of an error. Programs that manipulate jobs directly may store any JSON there. */
 function errorLine(error: unknown): string {
   if (typeof error === 'string') return error.split('\n', 1)[0] ?? '';
   return error === undefined ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY, compact: true });

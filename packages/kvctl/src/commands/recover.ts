@@ -1,4 +1,7 @@
-/** `kvctl recover`: plans and makes a new cluster from data directories. Asks no replica. */
+/**
+ * `kvctl recover`: disaster recovery after the loss of a majority. Plans and creates a new cluster from the surviving
+ * data directories. Works offline.
+ */
 import type { Recovery } from '@kvd/store';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -21,7 +24,7 @@ const survivors = {
   ),
 };
 
-/** It draws tables, which other commands need not load. */
+/** Imported lazily: it renders tables, which other commands need not load. */
 const planTexts = () => import('../backup/recovery-plan.js');
 
 export const RECOVERY: Rows = {
@@ -54,7 +57,7 @@ export const RECOVERY: Rows = {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
         const missing = (await planTexts()).missingText(recovery.plan);
-        // For a failing command that is not skipped, seed() has the more useful refusal.
+        // For a failing command that is not skipped, seed() throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
           throw refused(`${missing.join(' ')} Read the plan; --accept-loss goes on anyway.`);
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
@@ -90,7 +93,7 @@ export const RECOVERY: Rows = {
   }),
 };
 
-/** Runs `work` on private copies of the directories. They are removed at the end, also after a signal. */
+/** Runs `work` on private copies of the directories. The copies are removed at the end, even after a signal. */
 function withRecovery<T>(
   { out }: Context,
   { directories, scratch, skip }: Args<typeof survivors>,

@@ -41,7 +41,7 @@ export const RESTORE: Rows = {
       const { out } = context;
       if ((key === undefined) === (prefix === undefined))
         throw usage('restore-keys needs either PREFIX or --key K');
-      // In a script an empty prefix is a variable that was not set.
+      // In a script, an empty prefix usually comes from an unset variable.
       if (prefix === '') throw usage('the prefix needs at least one byte');
       const from = key === undefined ? context.bytes(prefix) : context.key(key);
       const range = key === undefined ? { prefix: from } : { key: from };
@@ -112,16 +112,19 @@ type SourceArgs = PastArgs & Readonly<Record<'archive' | 'backup' | 'scratch', s
 interface Source {
   readonly clusterId: string;
   readonly revision: number;
-  /** When the revision was made, if that was looked up. */
+  /** When the revision was created, if that was looked up. */
   readonly changedMs?: number | null;
-  /** In the order of their keys. */
+  /** In key order. */
   readonly entries: AsyncIterable<Entry>;
   close(): Promise<unknown>;
 }
 
 const PAGE_TIMEOUT_MS = 60_000;
 
-/** Null: the keys come from the history of the cluster. @throws CliError usage, refused */
+/**
+ * Returns null if the keys come from the history of the cluster.
+ * @throws CliError usage, refused
+ */
 async function openSource(
   { archive, backup, at: atMs, revision, scratch }: SourceArgs,
   keys: KeysWanted,
@@ -173,13 +176,16 @@ async function* entriesOf(state: KvState, { from, to }: KeysWanted): AsyncGenera
   }
 }
 
-/** Commands that look at the past are told a revision or a time. */
+/** Commands that read past state take either a revision or a time. */
 interface PastArgs {
   readonly revision?: number | undefined;
   readonly at?: number | undefined;
 }
 
-/** The revision to read, and on stderr when it was made. Undefined: the present. */
+/**
+ * Resolves the revision to read, and for a time prints to stderr when that revision was created. Undefined means the
+ * current revision.
+ */
 export async function revisionOf(
   { out }: Context,
   client: KvdClient,

@@ -40,7 +40,7 @@ export const SCRIPTS: Rows = {
     run: async (context, args) => {
       const script = await load(args.file, context.encoding);
       return context.withClient((client) => {
-        // If nobody reads stdout any more, kvctl ends with this code (output.ts), because the script is unfinished.
+        // If stdout is closed, kvctl exits with this code (output.ts), because the script is unfinished.
         process.exitCode = EXIT.unknown;
         return runScript(context, client, script, args).finally(() => (process.exitCode = undefined));
       });
@@ -99,7 +99,7 @@ async function runScript(
       await tell(done.json, done.text);
       if (done.mismatch !== '') fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${done.mismatch}`));
     } catch (error) {
-      // Another worker failed, ended this one, and reports its failure itself.
+      // Another worker failed and aborted this one. It reports its own failure.
       if (signal.aborted) return;
       const { code } = describeError(error);
       await tell({ ...headOf(operation), error: code }, code);
@@ -138,7 +138,7 @@ interface ScriptLine {
   readonly operation: ScriptOperation;
 }
 
-/** A line that is no operation. `message` begins with its number. */
+/** A script line that is not a valid operation. `message` begins with the line number. */
 export class ScriptError extends Error {
   constructor(
     readonly line: number,
@@ -149,7 +149,10 @@ export class ScriptError extends Error {
   }
 }
 
-/** A script is checked as a whole before any of it runs. @throws ScriptError for the first line that is no operation */
+/**
+ * Parses and validates the whole script before any of it runs.
+ * @throws ScriptError for the first invalid line
+ */
 export function parseScript(text: string, encoding: Encoding = 'text'): ScriptLine[] {
   const operations: ScriptLine[] = [];
   const lines = text.split('\n');

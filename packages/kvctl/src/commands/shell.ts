@@ -1,7 +1,7 @@
 /**
- * `kvctl shell`: runs the operations of scripts, and all other commands of kvctl, as they are typed, with
- * history, completion and help. Without a terminal it reads lines from stdin, shows no prompt, and ends with
- * the exit code of the first failure.
+ * `kvctl shell`: an interactive shell (REPL) for script operations and all other kvctl commands, with history,
+ * completion and help. Without a terminal it reads lines from stdin, shows no prompt, and exits with the code of the
+ * first failure.
  */
 import { type KvdClient, KvdError } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
@@ -41,7 +41,7 @@ class Shell {
   private readonly terminal = process.stdin.isTTY === true;
   private readonly executor: Executor;
 
-  /** Aborts the line that runs. Null while the terminal waits for one. */
+  /** Aborts the running line. Null while the terminal waits for input. */
   private running: AbortController | null = null;
   private exitCode: ExitCode = EXIT.done;
 
@@ -84,7 +84,7 @@ class Shell {
     });
     lines.on('history', (history: string[]) => saveHistory(history));
     this.context.out.note('Connected. HELP lists the commands, EXIT leaves.');
-    // Ctrl-C right after a line is meant for that line, even if it has not begun.
+    // Ctrl-C right after a line applies to that line, even if it has not started.
     lines.on('line', () => (this.running ??= new AbortController()));
     // Without a listener Ctrl-C would end the shell.
     lines.on('SIGINT', () => {
@@ -110,11 +110,11 @@ class Shell {
     }
   }
 
-  /** Runs a line until `running` is aborted. Returns true when the shell is to end. */
+  /** Runs a line until `running` is aborted. Returns true if the shell should exit. */
   private async execute(line: string, running: AbortController): Promise<boolean> {
     const { signal } = running;
     try {
-      // Bytes that are not UTF-8 have become U+FFFD here, which would make it another key (bytes.ts).
+      // Invalid UTF-8 has been replaced by U+FFFD at this point, which would address a different key (bytes.ts).
       if (line.includes('\uFFFD'))
         throw usage('the line is not UTF-8 text, or contains U+FFFD; --hex and --base64 take any bytes');
       if (isOperation(line)) {
@@ -141,7 +141,7 @@ class Shell {
           this.note(await this.command(words, running));
       }
     } catch (error) {
-      // Only a change that may have been done needs more than this.
+      // Only a write with an unknown outcome needs a more detailed message.
       if (signal.aborted && !(error instanceof KvdError && error.outcome === 'unknown')) {
         this.context.out.note('kvctl: interrupted');
         return false;
@@ -206,8 +206,8 @@ class Shell {
 }
 
 /**
- * True for an operation of scripts. With an option it is the kvctl command of that name, and so are `txn`
- * without JSON and `get` of several keys.
+ * True for a script operation. If the line has an option, it is the kvctl command of the same name instead, as are
+ * `txn` without JSON and `get` with several keys.
  */
 function isOperation(line: string): boolean {
   const [, name = '', rest = ''] = /^\s*(\S+)\s*(.*)$/s.exec(line) ?? [];
@@ -218,8 +218,8 @@ function isOperation(line: string): boolean {
 }
 
 /**
- * The options of the shell, as words before a command. If the command has --hex or --base64 itself, those of
- * the shell are left out.
+ * The shell's global options, as arguments to prepend to a command. The shell's --hex or --base64 is omitted if the
+ * command has its own.
  */
 function globalWords(args: GlobalArgs, typed: readonly string[]): string[] {
   const hasOwnKeys = typed.includes('hex') || typed.includes('base64');
@@ -229,7 +229,7 @@ function globalWords(args: GlobalArgs, typed: readonly string[]): string[] {
   });
 }
 
-/** Reads the history, newest first, as readline wants it. It is empty when it cannot be read. */
+/** Reads the history, newest first, as readline expects. Returns an empty list if it cannot be read. */
 function readHistory(): string[] {
   try {
     return readFileSync(historyFile(), 'utf8').split('\n').filter(Boolean).reverse();

@@ -1,4 +1,7 @@
-/** `kvctl snapshot`: takes a backup of a running cluster, checks backups, and makes new clusters of them. */
+/**
+ * `kvctl snapshot`: backup and restore. Takes a backup of a running cluster, verifies backups, and creates a new
+ * cluster from one.
+ */
 import { KvdError } from '@kvd/client';
 import type { CheckedBackup } from '@kvd/store';
 import { randomBytes } from 'node:crypto';
@@ -98,7 +101,10 @@ export const SNAPSHOT: Rows = {
   }),
 };
 
-/** Saves a backup from the first endpoint that can give a whole one. @param sink null: stdout */
+/**
+ * Saves a backup from the first endpoint that can deliver a complete one.
+ * @param sink null for stdout
+ */
 async function saveFromAny(
   context: Context,
   store: Store,
@@ -121,7 +127,7 @@ async function saveFromAny(
         return decoder.finish();
       });
     } catch (error) {
-      // Another replica is asked only for a failure of this one. What went to stdout cannot be taken back.
+      // Fail over only if this replica was at fault. Bytes already written to stdout cannot be retracted.
       const isTheirs = error instanceof KvdError || error instanceof CliError;
       if (stop.by !== null || !isTheirs || (isBegun && sink === null) || i + 1 === endpoints.length)
         throw error;

@@ -1,4 +1,4 @@
-/** `kvctl status`: shows a line for each replica, and how far it is behind. */
+/** `kvctl status`: shows one line per replica, with its role and replication lag. */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/health';
 import { askProcesses, type Processes, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
@@ -18,7 +18,7 @@ import {
 } from '../replicas.js';
 import { unlessAborted } from '../stop.js';
 
-/** Fields that a replica tells only when they matter. */
+/** Fields that a replica reports only when they are relevant. */
 const SOMETIMES = [
   'applyFailure',
   'roomLeftBytes',
@@ -54,23 +54,23 @@ const FIELDS = [
 /** What the leader reports about a member. */
 export interface LeaderNote {
   readonly note: string;
-  /** How many slots the disk of the member is behind; null: it never told. */
+  /** How many slots the member's disk lags behind, or null if it has never reported. */
   readonly lag: number | null;
 }
 
 /** The leader's notes, by the id of the member. */
 type Notes = ReadonlyMap<number, LeaderNote>;
 const NO_NOTES: Notes = new Map();
-/** The leader's note on a member that it cannot reach and knows nothing else about. */
+/** The leader's note for an unreachable member about which it has no other information. */
 const NOT_REACHED = 'cannot be reached';
-/** The error of an address where nobody listens. */
+/** The error for an address with no listener. */
 const REFUSED = 'connection refused';
-/** The notes only complete the replicas' own answers, so they get less time. */
+/** The notes only supplement the replicas' own responses, so they get a shorter timeout. */
 const NOTES_MS_MAX = 1_000;
 
 /**
- * Shows all replicas. Exits with 3 when no leader answers, and with 4 when they belong to several clusters. Shows nothing
- * once `signal` fires.
+ * Shows all replicas. Exits with 3 if no leader responds, and with 4 if the replicas belong to several clusters. Prints
+ * nothing once `signal` aborts.
  */
 export async function status(context: Context, signal = context.stop): Promise<ExitCode> {
   const { endpoints, timeoutMs, stragglersMs, tls } = context;
@@ -142,7 +142,7 @@ export function statusLine(
   return { ...line, role: 'unreachable', lag: notes.get(id)?.lag ?? null, error: report.error };
 }
 
-/** Says which build each replica runs, in a line for each build. */
+/** Lists which build each replica runs, one line per build. */
 export function versionText(reports: readonly ReplicaReport[]): string {
   const versions = new Set(reports.map((report) => textOf(report, 'version')));
   versions.delete('');
@@ -154,14 +154,14 @@ export function versionText(reports: readonly ReplicaReport[]): string {
     .join('');
 }
 
-/** What is wrong, the worst first, each with the command that helps. Empty when all is well. */
+/** Lists health findings, most severe first, each with a command that fixes it. Empty if the cluster is healthy. */
 export function findingsText(
   reports: readonly ReplicaReport[],
   notes: Notes,
   nowMs: number,
   { directory, states }: Processes = UNKNOWN_PROCESSES,
 ): string {
-  // A replica that never answered has no known id, and commands need the id.
+  // A replica that has never responded has no known id, and the commands need one.
   const known = reports.filter(({ id }) => id !== 0);
   const replicas = known.map(({ id, address, error, status }) => ({
     id,
@@ -181,7 +181,7 @@ export function findingsText(
     .join('');
 }
 
-/** Says when the certificates of the replicas expire, the first one first. Empty without TLS. */
+/** Lists when the certificates of the replicas expire, earliest first. Empty without TLS. */
 function expiryText(reports: readonly ReplicaReport[]): string {
   const lines = reports.flatMap(({ id, status: { tls } }) => {
     if (typeof tls !== 'object' || tls === null) return [];
@@ -253,7 +253,7 @@ function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes
   ];
 }
 
-/** The chosen slots that the replica has not applied, as far as any replica knows. */
+/** The number of slots that the replica has not applied, out of those that any replica knows to be chosen. */
 function lagOf(report: ReplicaReport, all: readonly ReplicaReport[]): number {
   const highest = Math.max(0, ...all.map((other) => numberOf(other, 'chosenThrough')));
   return Math.max(0, highest - numberOf(report, 'appliedThrough'));
@@ -268,8 +268,8 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   const notes: string[] = [];
   const { down, ready } = report.status;
   const reason = textOf(report, 'reason');
-  // The leader's note says more, such as what is being done about it. Only a replica that has stopped knows
-  // more itself.
+  // The leader's note is more informative, for example about what is being done to fix the problem. Only a stopped
+  // replica has better information itself.
   const isStopped = textOf(report, 'role') === 'stopped' && reason !== '';
   if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
   const why = leaderNote === '' || isStopped ? reason : leaderNote;
@@ -277,12 +277,12 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   else if (why !== '') notes.push(why);
   if (Array.isArray(down) && down.length > 0) notes.push(`down: ${down.join(', ')}`);
   if (report.status.roomLeftBytes !== undefined) notes.push(roomText(report));
-  // A few slots are always under way. With more the replica is catching up.
+  // A few slots are always in flight. With more than that, the replica is catching up.
   if (lagOf(report, all) > BEHIND_SLOTS) notes.push('catching up');
   return notes.join('; ');
 }
 
-/** Says how much room is left to a replica that has given up its reserve. */
+/** Formats the free disk space of a replica that has released its reserve. */
 function roomText(report: ReplicaReport): string {
   const room = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of room left`;
   return textOf(report, 'role') === 'stopped'

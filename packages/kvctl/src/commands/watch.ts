@@ -1,4 +1,4 @@
-/** `kvctl watch` and `kvctl journal`. Both print a line for each thing that comes, or run a program for each. */
+/** `kvctl watch` and `kvctl journal`. Both print a line, or run a program, for each event or entry as it arrives. */
 import { journalEntryJson, type JsonFields } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -154,14 +154,14 @@ export const JOURNAL: Rows = {
 interface Told {
   readonly json: JsonFields;
   readonly text: string;
-  /** Where the program was when it failed. */
+  /** The position in the stream, for the message if the program fails. */
   readonly place: string;
   /** Values that do not fit are left out. The JSON on the program's stdin always has everything. */
   readonly env: () => Record<string, string>;
 }
 
 interface Each {
-  /** Empty: things are printed. */
+  /** If empty, items are printed instead. */
   readonly program: readonly string[];
   readonly limit: number | undefined;
   readonly keepGoing?: boolean;
@@ -178,7 +178,7 @@ async function tellEach<T>(
   let count = 0;
   let exitCode: ExitCode = EXIT.done;
   for await (const item of items) {
-    // Things that came before the signal may still wait here.
+    // Items that arrived before the signal may still be buffered.
     if (stop.by !== null) break;
     const told = describe(item);
     if (words.length === 0) await out.result(told.json, told.text);

@@ -1,4 +1,7 @@
-/** Tells in sentences how a change went through the replicas, from one line of `GET /v1/slots`. Pure. */
+/**
+ * Formats the timeline of a change for `kvctl explain`: when each replica proposed, accepted, persisted and applied it.
+ * The input is one line of `GET /v1/slots`. Pure.
+ */
 import type { JsonFields } from '@kvd/protocol';
 import { printable } from '../io/bytes.js';
 
@@ -19,7 +22,7 @@ export interface Change {
 }
 
 export interface SlotLine {
-  /** The slot; null: nobody remembers it. */
+  /** The slot, or null if no replica has a record of it any more. */
   readonly slot: number | null;
   readonly ballot: string | null;
   readonly value: 'batch' | 'configuration' | 'noop' | null;
@@ -35,7 +38,7 @@ interface Moment {
   readonly text: string;
 }
 
-/** @param about the change that was asked for, if it was one of several in the slot */
+/** @param about the requested change, if it was one of several in the slot */
 export function storyOf(line: SlotLine, about: Change | null): string {
   const { slot, revision, time, replicas } = line;
   const number = revision === null ? '' : `, revision ${revision}`;
@@ -95,7 +98,7 @@ function keyOf(fields: JsonFields): string {
   return read('key') ?? (from === null ? '' : `${from} to ${to || 'the end'}`);
 }
 
-/** Any client may write these texts. Control characters must not reach the terminal. */
+/** These strings come from untrusted clients. Control characters must not reach the terminal. */
 const safe = (text: string): string => printable(Buffer.from(text));
 
 function momentsOf({ replicas, ballot, commands }: SlotLine): Moment[] {
@@ -119,7 +122,7 @@ function momentsOf({ replicas, ballot, commands }: SlotLine): Moment[] {
     .sort((a, b) => a.atMs - b.atMs);
 }
 
-/** The first moment by the clock; for the others, the time since the first. */
+/** Formats the first event as a time of day, and later ones as an offset from it. */
 function clockText(atMs: number, index: number, first: Moment | undefined): string {
   if (index === 0 || first === undefined) return new Date(atMs).toISOString().slice(11, 23);
   return `+${(atMs - first.atMs).toFixed(1)} ms`.padStart(12);

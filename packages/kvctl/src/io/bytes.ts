@@ -1,4 +1,6 @@
-/** Converts keys and values between typed text and bytes, and counts things in words. Pure. */
+/**
+ * Converts keys and values between command-line text and bytes, escapes them for terminals, and formats counts. Pure.
+ */
 import { parseBase64 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { usage } from '../errors.js';
@@ -49,12 +51,13 @@ export function printableAs(typedAs: Encoding, bytes: Uint8Array): string {
 }
 
 /**
- * Characters that a terminal obeys instead of showing them: controls except tab and line ends, and what turns the
- * direction of text or cannot be seen. The joiners U+200C and U+200D stay: Persian and emoji are written with them.
+ * Characters that a terminal interprets instead of displaying: control characters except tab and line endings,
+ * bidirectional controls, and invisible characters. The joiners U+200C and U+200D are allowed, because Persian and
+ * emoji need them.
  */
 const OBEYED = /(?![\t\n]|\r\n)[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\u2060-\u2064\ufeff]/gu;
 
-/** Writes such characters as `\x1b` or `\u202e`. */
+/** Escapes terminal control and invisible characters, as in `\x1b` or `\u202e`. */
 export function escaped(text: string): string {
   return text.replace(OBEYED, (c) => {
     const hex = c.charCodeAt(0).toString(16);
@@ -62,12 +65,12 @@ export function escaped(text: string): string {
   });
 }
 
-/** Writes bytes for the query of a URL. */
+/** Percent-encodes bytes for a URL query. */
 export function percent(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex').replace(/../g, '%$&');
 }
 
-/** Counts things in English: `1 replica`, `1,200 keys`. */
+/** Formats a count in English: `1 replica`, `1,200 keys`. */
 export function plural(count: number, what: string): string {
   return `${count.toLocaleString('en')} ${what}${count === 1 ? '' : 's'}`;
 }

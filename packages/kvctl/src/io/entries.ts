@@ -28,7 +28,7 @@ export function eventFields(event: WatchEvent): JsonFields {
   });
 }
 
-/** When a revision was made, by whom and why. Unknown fields are left out. */
+/** The time, author and reason of a revision. Unknown fields are omitted. */
 export function noteFields(done: HistoryRevision): JsonFields {
   const { wallMs, operationId, idempotencyKey, principal, reason } = done;
   return {
@@ -47,7 +47,7 @@ export function eventText(event: WatchEvent, typedAs: Encoding = 'text'): string
 
 export function noteText(done: HistoryRevision): string {
   const { wallMs, principal, reason } = done;
-  // Anybody may write these. Control characters must not reach the terminal.
+  // These strings are untrusted. Control characters must not reach the terminal.
   const by = principal === '' ? '' : `  ${printable(Buffer.from(principal))}`;
   const why = reason === '' ? '' : `  (${printable(Buffer.from(reason))})`;
   return `${timeOf(wallMs)}${by}${why}`;
@@ -100,7 +100,10 @@ function doneText(done: Done): string {
   return value === true ? `${name}` : `${name}: ${typeof value === 'string' ? value : JSON.stringify(value)}`;
 }
 
-/** Names a revision that was found, and when it was made: the time that was asked for may have been of another zone. */
+/**
+ * Describes a revision found by time, including when it was created, since the requested time may have been in a
+ * different time zone.
+ */
 export function momentText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
   const made = typeof madeMs === 'number' ? `, made ${timeOf(madeMs)}` : '';
   return `revision ${revision}${made}${atMs === undefined ? '' : `, the last one until ${timeOf(atMs)}`}`;

@@ -1,4 +1,4 @@
-/** Makes directories and files that only their owner may read, and files that appear whole or not at all. */
+/** Creates directories and files that only their owner can read, and writes files atomically. */
 import { existsSync, mkdirSync, statSync } from 'node:fs';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
@@ -9,8 +9,8 @@ export function makeDirectory(directory: string): void {
   if (existsSync(directory)) return checkDirectory(directory);
   makeDirectory(path.dirname(directory));
   try {
-    // mkdir with `recursive` never returns in Node.js 20 when a parent takes no directories (procfs). One by
-    // one, the error also names the true reason.
+    // In Node.js 20, mkdir with `recursive` never returns if a parent does not allow new directories (procfs). Creating
+    // them one by one also gives an error with the real cause.
     mkdirSync(directory, 0o700);
   } catch (error) {
     // Another process may have created it meanwhile.
@@ -23,7 +23,7 @@ function checkDirectory(found: string): void {
   if (!statSync(found).isDirectory()) throw refused(`${found} is a file, not a directory`);
 }
 
-/** A file that is written under a temporary name beside its own, synced, and renamed. */
+/** An atomically written file: it is written under a temporary name in the same directory, synced, and renamed. */
 export class NewFile {
   private length = 0;
   private isOpen = true;
@@ -40,7 +40,7 @@ export class NewFile {
     refuseExisting(file, overwrite);
     const partial = path.join(path.dirname(file), `.${path.basename(file)}.${process.pid}.partial`);
     try {
-      // A process with the same number may have been killed and left this file.
+      // A killed process with the same pid may have left this file behind.
       await rm(partial, { force: true });
       return new NewFile(file, overwrite, partial, await open(partial, 'wx', mode));
     } catch (error) {
@@ -56,20 +56,20 @@ export class NewFile {
     }
   }
 
-  /** Drops what was written. */
+  /** Discards what was written. */
   async restart(): Promise<void> {
     await this.handle.truncate(0);
     this.length = 0;
   }
 
-  /** Makes the file appear. */
+  /** Syncs the file and renames it into place. */
   async commit(): Promise<void> {
     await this.handle.sync();
     this.isOpen = false;
     await this.handle.close();
     refuseExisting(this.file, this.overwrite);
     await rename(this.partial, this.file);
-    // Windows cannot sync a directory (EPERM). The file is whole or absent after a power cut all the same.
+    // Windows cannot sync a directory (EPERM). After a power failure the file is still either complete or absent.
     if (process.platform === 'win32') return;
     const directory = await open(path.dirname(this.file), 'r');
     await directory.sync();

@@ -2,9 +2,9 @@
 import type { JsonFields } from '@kvd/protocol';
 import Table from 'cli-table3';
 
-/** Columns that a cell takes besides its text: a blank on either side, and the border. */
+/** Columns that a cell needs in addition to its text: a space on each side, and the border. */
 const AROUND = 3;
-/** A narrower last column cannot be read. */
+/** The minimum readable width of the last column. */
 const LAST_MIN = 20;
 
 export function tableOf(head: readonly string[], rows: readonly (readonly string[])[]): Table.Table {
@@ -49,7 +49,7 @@ export function fittedTable(
   return table.toString();
 }
 
-/** Shortens an address in its middle, which keeps its beginning and the port. */
+/** Elides the middle of an address, keeping its beginning and the port. */
 export function shortened(text: string, length: number): string {
   if (text.length <= length) return text;
   const end = text.slice(text.lastIndexOf(':'));

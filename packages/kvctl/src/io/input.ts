@@ -33,7 +33,7 @@ export async function readText(file: string, bytesMax: number): Promise<string> 
   }
 }
 
-/** Reads text piece by piece, as UTF-8. The pieces are not checked to be valid. */
+/** Streams text in chunks, as UTF-8. The chunks are not validated. */
 export async function* openText(
   file: string,
   onBytes: (bytes: number) => void = () => undefined,
@@ -47,7 +47,7 @@ export async function* openText(
   }
 }
 
-/** Passes pieces of text through a PlainText. */
+/** Passes chunks of text through a PlainText. */
 export async function* convert(
   input: AsyncIterable<Buffer>,
   text = new PlainText(),
@@ -92,10 +92,7 @@ export interface InputLine {
   readonly bytes: Buffer;
 }
 
-/**
- * Splits a stream into lines. The length of a line is limited, because a file without line ends would fill
- * the memory.
- */
+/** Splits a stream into lines. Line length is limited, because a file without line breaks would exhaust memory. */
 export async function* readLines(
   input: AsyncIterable<Buffer>,
   lineBytesMax: number,

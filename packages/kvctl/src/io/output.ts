@@ -1,7 +1,7 @@
 /**
- * Writes all output of kvctl: results to stdout, everything else to stderr, as JSON lines or as text. When
- * nobody reads the output any more (EPIPE), kvctl ends without a message. When it cannot be written, as on a
- * full disk, kvctl ends with one.
+ * Writes all output of kvctl, as JSON lines or as text: results to stdout, everything else to stderr. If the reader
+ * closes the pipe (EPIPE), kvctl exits silently. On any other write error, such as a full disk, it exits with a
+ * message.
  */
 import { once } from 'node:events';
 import { writeSync } from 'node:fs';
@@ -34,28 +34,28 @@ export class Output {
     else if (text !== undefined) await this.write(`${text}\n`);
   }
 
-  /** Writes to stdout unchanged. Waits while the reader is behind. */
+  /** Writes to stdout unchanged. Waits while the reader lags behind (backpressure). */
   async write(data: string | Uint8Array): Promise<void> {
     if (!this.stdout.write(data)) await once(this.stdout, 'drain');
   }
 
-  /** Writes a line for people to stderr. */
+  /** Writes a human-readable line to stderr. */
   note(text: string): void {
     this.stderr.write(`${this.format === 'json' ? text : asTyped(text)}\n`);
   }
 
-  /** Writes a negative answer, as "no such key", to stderr. */
+  /** Writes a negative result, such as "no such key", to stderr. */
   negative(code: ErrorCode, message: string): ExitCode {
     this.note(this.format === 'json' ? JSON.stringify({ code, message }) : `kvctl: ${message}`);
     return EXIT.negative;
   }
 
-  /** Writes advice to stderr, unless a program reads the output. */
+  /** Writes a hint to stderr, unless the output is JSON for a program. */
   advise(text: string): void {
     if (this.format === 'text') this.note(text);
   }
 
-  /** Writes why kvctl fails. `where` begins the message, as in 'line 3: '. */
+  /** Prints an error. `where` is a prefix for the message, such as 'line 3: '. */
   error(error: unknown, where = ''): void {
     const { code, message: what } = describeError(error);
     const message = `${where}${what}`;
@@ -66,7 +66,7 @@ export class Output {
   }
 }
 
-/** In JSON, line ends are only between values. */
+/** Safe because in JSON, line breaks occur only between tokens. */
 export function inOneLine({ text }: JsonText): string {
   return text.replace(/[\r\n]+/g, ' ');
 }
@@ -74,9 +74,9 @@ export function inOneLine({ text }: JsonText): string {
 const STDERR_FD = 2;
 
 /**
- * Ends the process when its output cannot be written: without a message when nobody reads it any more, else
- * with `untold`. That is an unknown outcome unless the command only reads: a put whose result cannot be
- * printed is neither refused nor 'key absent'.
+ * Exits the process if its output cannot be written: silently on a broken pipe, otherwise with the exit code `untold`.
+ * That code means "unknown outcome" unless the command is read-only, because a put whose result cannot be printed is
+ * neither refused nor 'key absent'.
  */
 export function endOnBrokenPipe(untold: ExitCode = EXIT.unknown): void {
   const streams = { stdout: process.stdout, stderr: process.stderr };
@@ -90,7 +90,7 @@ export function endOnBrokenPipe(untold: ExitCode = EXIT.unknown): void {
   }
 }
 
-/** Writes synchronously, because the process ends next. */
+/** Writes synchronously, because the process is about to exit. */
 function sayAtOnce(text: string): void {
   try {
     writeSync(STDERR_FD, text);

@@ -1,6 +1,6 @@
-/** Shows a progress bar on stderr with the time left, and takes the time of a command. */
+/** Shows a progress bar with the remaining time on stderr, and times commands. */
 
-/** Before this the speed cannot be estimated. */
+/** The rate cannot be estimated before this much time has elapsed. */
 const ELAPSED_MS_MIN = 500;
 
 /**
@@ -45,7 +45,7 @@ function timeLeft(done: number, total: number, elapsedMs: number): string {
   return `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
 }
 
-/** Returns a function that tells the time since now: in ms, and as in '1.2 s'. */
+/** Returns a function that gives the elapsed time, in ms and as text such as '1.2 s'. */
 export function stopwatch(): () => [ms: number, text: string] {
   const startMs = performance.now();
   return () => {

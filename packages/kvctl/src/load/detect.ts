@@ -1,31 +1,34 @@
-/** Reads a file for which --format was not given: by its extension, or else by what its text looks like. */
+/** Format detection for files loaded without --format: by extension, or else by content. */
 import { firstContentLine, isBad, type LoadEntry, type LoadItem } from './entry.js';
 import { isEnv } from './env.js';
 import type { LoadFormat } from './formats.js';
 import { isEntryLine } from './json.js';
 import { parseAs, type Source } from './parse.js';
 
-/** Matches JSON, and a comment before it. The parser says what is wrong. */
+/** Matches the start of JSON, or a comment before it. The parser reports any errors. */
 const LIKE_JSON = /^\s*([[{]|\/[/*])/;
 const SECTION = /^[ \t]*\[\[? *[^\s"{}[\]][^\n[\]]*\]\]?[ \t]*([;#].*)?$/m;
 
-/** How files of settings and the listings of other stores look. Where two agree, the first one is named. */
+/**
+ * Heuristics for configuration files and the listings of other stores. If two formats yield the same entries, the first
+ * is reported.
+ */
 const LOOKS = new Map<LoadFormat, (text: string) => boolean>([
   ['toml', (text) => SECTION.test(text)],
   ['ini', (text) => SECTION.test(text) || /^;/m.test(text)],
   ['yaml', (text) => /^(---|%YAML|[^:=]+:(\s|$))/.test(firstContentLine(text))],
   ['consul-text', (text) => /^[^\s:=]+:/.test(text)],
-  // Any two lines could be a key and its value, so the key must have a folder.
+  // Any two lines could be a key and its value, so require a slash in the key.
   ['etcd-text', (text) => /^[^\s:=/]*\/[^\s:=]*\n/.test(text)],
 ]);
 
 const UNKNOWN =
   'not JSON, not a table with the columns key and value, and not NAME=value; say what it is with --format';
 
-/** Reads the file in the format that its name stands for, and in no other. */
+/** Reads the file strictly in the format that its name implies. */
 export async function readNamed(format: LoadFormat, source: Source): Promise<LoadItem[]> {
   if (format === 'json') return parseAs('auto', source);
-  // INI and .properties would accept the lines of a dump, and make nonsense of them.
+  // The INI and .properties parsers would accept the lines of a dump and produce garbage.
   if ((format === 'ini' || format === 'properties') && isDump(source.text))
     return [{ line: 1, problem: `it is JSON, but its name says ${format}`, isFatal: true }];
   const items = await parseAs(format, source);
@@ -33,7 +36,7 @@ export async function readNamed(format: LoadFormat, source: Source): Promise<Loa
   return isSettings ? [{ line: 1, note: `read as ${format}` }, ...items] : items;
 }
 
-/** Finds out the format from the text. JSON, tables and NAME=value come first. */
+/** Detects the format from the content. JSON, tables and NAME=value take precedence. */
 export async function readUnnamed(source: Source): Promise<LoadItem[]> {
   const { text } = source;
   if (isJson(text)) return parseAs('auto', source);
@@ -53,7 +56,7 @@ export async function readUnnamed(source: Source): Promise<LoadItem[]> {
     const [{ line, problem } = { line: 1, problem: UNKNOWN }] = readings
       .flatMap(({ items }) => items.filter(isBad))
       .sort((a, b) => b.line - a.line);
-    // Broken YAML often passes as INI, and would lose its folders.
+    // Invalid YAML often parses as INI, which would lose its nesting.
     const advice = likely.includes('yaml') ? '' : await firstThatReads(LOOKS.keys(), source);
     return [{ line, problem: problem + advice, isFatal: true }];
   }
@@ -63,7 +66,7 @@ export async function readUnnamed(source: Source): Promise<LoadItem[]> {
   return [{ line: 1, problem, isFatal: true }];
 }
 
-/** Names a format that reads a file which is not what its name says. Empty when there is none. */
+/** Suggests a format that can read a file whose content does not match its name. Empty if there is none. */
 export async function adviceForNamed(format: LoadFormat, source: Source): Promise<string> {
   const { text } = source;
   if (isDump(text)) return format === 'json' ? '' : '; --format jsonl would read it';
@@ -71,7 +74,8 @@ export async function adviceForNamed(format: LoadFormat, source: Source): Promis
   if (isJson(text)) candidates.push('json');
   if (await isTable(text)) candidates.push('csv', 'tsv');
   if (isEnv(text)) candidates.push('env');
-  // Broken YAML often passes as INI or as a listing, and broken JSON as YAML, with other entries than were meant.
+  // Invalid YAML often parses as INI or as a listing, and invalid JSON as YAML, yielding entries other than the
+  // intended ones.
   if (format !== 'yaml' && !isJson(text))
     for (const [candidate, looks] of LOOKS) if (looks(text)) candidates.push(candidate);
   return firstThatReads(
@@ -96,7 +100,7 @@ async function noteOnToml(asEnv: readonly LoadItem[], source: Source): Promise<L
 }
 
 function isJson(text: string): boolean {
-  // [section] begins as JSON does.
+  // An INI [section] starts like JSON.
   return LIKE_JSON.test(text) && !(SECTION.exec(text.trimStart())?.index === 0 && /[=:]/.test(text));
 }
 

@@ -1,4 +1,4 @@
-/** What the readers of `kvctl load` return for each entry of a file, whatever its format. Pure. */
+/** The format-independent items that the parsers of `kvctl load` return: entries, errors and notes. Pure. */
 import type { ErrorCode, JsonFields } from '@kvd/protocol';
 import { reasonOf } from '../errors.js';
 import { counted, type Encoding, parseBytes, printable } from '../io/bytes.js';
@@ -22,7 +22,7 @@ export interface BadEntry {
   readonly code?: ErrorCode;
 }
 
-/** A remark about a line that is not wrong. */
+/** An informational note about a valid line. */
 export interface LineNote {
   readonly line: number;
   readonly note: string;
@@ -33,10 +33,10 @@ export type LoadItem = LoadEntry | BadEntry | LineNote;
 export const isBad = (item: LoadItem): item is BadEntry => 'problem' in item;
 
 /**
- * Reads the entry in the fields `key` or `keyBase64`, and `value` or `valueBase64`.
+ * Reads an entry from the fields `key` or `keyBase64`, and `value` or `valueBase64`.
  *
  * @param encoding of `key` and `value`
- * @param name what a problem calls the entry, when the file has no such fields
+ * @param name the name of the entry in error messages, if the file has no such fields
  */
 export function readEntry(fields: JsonFields, line: number, encoding: Encoding, name?: string): LoadItem {
   try {
@@ -63,7 +63,7 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
   const text = fields[given];
   name = shortened(name ?? given);
   if (typeof text !== 'string') throw new Error(`"${name}" is ${whyNoText(text, given)}`);
-  // Half of a surrogate pair cannot be written as UTF-8, and would silently become another character.
+  // A lone surrogate cannot be encoded as UTF-8, and would silently become another character.
   if (!text.isWellFormed())
     throw new Error(
       `"${name}" has half of a surrogate pair, which is not valid text; base64 takes any bytes`,
@@ -88,7 +88,7 @@ function whyNoText(value: unknown, field: string): string {
 
 const SHOWN_LENGTH_MAX = 200;
 
-/** Cuts a name or value to a length that fits into a message. */
+/** Truncates a name or value to fit into a message. */
 export function shortened(text: string): string {
   return text.length > SHOWN_LENGTH_MAX ? `${text.slice(0, SHOWN_LENGTH_MAX).toWellFormed()}…` : text;
 }
@@ -102,19 +102,19 @@ export function lineEndsIn(text: string): number {
   return text.match(/\r\n?|\n/g)?.length ?? 0;
 }
 
-/** The problem of a text between typographic quotes, else empty. */
+/** Returns an error message if the text is in typographic quotes, otherwise ''. */
 export function typographicQuotes(text: string): string {
   return /^[\u2018-\u201f].*[\u2018-\u201f]$/s.test(text)
     ? `${shortened(text)} has typographic quotes: write " instead`
     : '';
 }
 
-/** etcdctl prints no values with --keys-only. That must not empty the keys here. */
+/** etcdctl prints no values with --keys-only. Loading such output must not overwrite keys with empty values. */
 export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
 
 /**
- * True for a place in the queue of a lock or an election (packages/client/src/ownership.ts). Without its
- * lease it would lock everybody out for ever. Old dumps have no "lease", and only the key tells.
+ * True for a key in the wait queue of a lock or an election (packages/client/src/ownership.ts). Without its lease it
+ * would block every other client forever. Old dumps have no "lease" field, so only the key identifies it.
  */
 export function isPlaceInQueue(key: Uint8Array): boolean {
   return PLACE_IN_QUEUE.test(Buffer.from(key).toString('latin1'));

@@ -1,7 +1,7 @@
 /**
- * Reads NAME=value, with quotes, comments and `export`. A name may be any key, even with slashes. As in a shell, a #
- * begins a comment only after a space. Libraries for such files cut values at any #, and skip lines that they do not
- * understand. Variables are not expanded. Pure.
+ * Parses .env files: NAME=value, with quotes, comments and `export`. A name may be any key, even one with slashes. As
+ * in a shell, # starts a comment only after a space. The dotenv libraries are not used because they truncate values at
+ * any # and skip lines that they do not understand. Variables are not expanded. Pure.
  */
 import { describeSpace, UNUSUAL_SPACE } from '@kvd/protocol';
 import type { Encoding } from '../io/bytes.js';

@@ -1,4 +1,4 @@
-/** Stores the entries of a file, and says what became of them. */
+/** Imports the entries of a file, and reports which were stored or skipped. */
 import type { KvdClient } from '@kvd/client';
 import { checkKey, checkValue, KvdError, PlainText } from '@kvd/protocol';
 import { defined } from '../context.js';
@@ -18,21 +18,21 @@ const MESSAGE_LENGTH_MAX = 1_000;
 const SLASH = Buffer.from('/');
 
 interface LoadOptions extends ReadOptions {
-  /** The lease for entries that had one. Without it they are left out. */
+  /** The lease for entries that had one. Without it, they are skipped. */
   readonly lease?: number;
-  /** The folder that all keys go below, as it was typed. */
+  /** The directory prefix for all keys, as it was typed. */
   readonly under?: string;
   readonly stop?: AbortSignal;
-  /** The reason for the history. */
+  /** The reason to record in the history. */
   readonly note?: { readonly reason?: string };
 }
 
 export class FileLoad {
-  /** Entries that are stored. */
+  /** The number of entries stored. */
   loaded = 0;
-  /** Left out: places in the queue of a lock or an election. */
+  /** Skipped: keys in the wait queue of a lock or an election. */
   private readonly places = new KeySample();
-  /** Left out: entries that had a lease, when no new one was given. */
+  /** Skipped: entries that had a lease, if no new one was given. */
   private readonly leased = new KeySample();
   private readonly notes: string[] = [];
   private noteCount = 0;
@@ -48,7 +48,7 @@ export class FileLoad {
     return this.places.count + this.leased.count;
   }
 
-  /** The command that leads to the same keys again. */
+  /** The command line that produces the same keys again. */
   private get again(): string {
     const { format = 'auto', under } = this.options;
     return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}`;
@@ -97,7 +97,7 @@ export class FileLoad {
       await puts.idle();
       this.loaded = puts.stored;
     }
-    // A failed put is on an earlier line than an entry that could not be read.
+    // A failed put is always on an earlier line than an entry that could not be parsed.
     const stopped = puts.failure ?? bad;
     if (stopped === null) return;
     const { line, error } = stopped;
@@ -110,7 +110,7 @@ export class FileLoad {
     throw error;
   }
 
-  /** Tells what became what, what was left out, and how to load that. */
+  /** Yields notes on how the input was interpreted, what was skipped, and how to load the skipped entries. */
   *remarks(): Generator<string> {
     const { notes, places, leased } = this;
     yield* notes;
@@ -140,7 +140,7 @@ function errorOf({ problem, code }: BadEntry): Error {
   return code === undefined ? refused(displayed(problem)) : new KvdError(code, problem);
 }
 
-/** Makes a message that quotes the file safe for a terminal. A long one loses its middle. */
+/** Makes a message that quotes the file safe for a terminal. The middle of a long message is elided. */
 function displayed(message: string): string {
   const half = MESSAGE_LENGTH_MAX / 2;
   const isLong = message.length > MESSAGE_LENGTH_MAX;

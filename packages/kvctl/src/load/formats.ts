@@ -1,4 +1,4 @@
-/** The formats that `kvctl load` reads, and the file names that stand for them. */
+/** The formats that `kvctl load` reads, and their file extensions. */
 import { basename } from 'node:path';
 
 export const FORMATS = [
@@ -36,7 +36,7 @@ const EXTENSIONS = new Map<string, LoadFormat>([
 /** Suffixes of templates and copies, which follow the real extension. */
 const COPY_SUFFIX = /\.(example|sample|dist|template|bak|orig)$/;
 
-/** The format that the name of a file stands for. `json` stands for all formats that are JSON. */
+/** The format that a file name implies. `json` covers all JSON-based formats. */
 export function formatOfName(file: string): LoadFormat | undefined {
   const name = basename(file).toLowerCase().replace(COPY_SUFFIX, '');
   const dot = name.lastIndexOf('.');

@@ -1,6 +1,7 @@
 /**
- * Reads [section], NAME = value and NAME: value. Programs disagree on the rest of INI, so each choice is reported. The
- * `ini` library takes `host: a` for a name, cuts values at any ; or #, and knows no line numbers. Pure.
+ * Parses INI files: [section], NAME = value and NAME: value. INI dialects disagree on everything else, so each
+ * interpretation is reported as a note. The `ini` library is not used because it treats `host: a` as a name, truncates
+ * values at any ; or #, and has no line numbers. Pure.
  */
 import { describeSpace, TextError, UNUSUAL_SPACE, ZERO_WIDTH_SPACE } from '@kvd/protocol';
 import { type LineNote, shortened, typographicQuotes } from './entry.js';
@@ -8,12 +9,12 @@ import { edgeSpace, spaceProblem } from './paste-errors.js';
 import type { SettingsFlattener } from './settings.js';
 
 const SECTION = /^\[([^[\]]+)\]\s*(?:[;#].*)?$/s;
-/** A name alone, as MySQL's skip-networking. */
+/** A name without a value, such as MySQL's skip-networking. */
 const FLAG = /^[\w.-]+$/;
 const QUOTED = /^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$/s;
 /** Matches double quotes inside a value, as in git's --format="%h ; %s". The inch mark of 5" opens none. */
 const QUOTED_PART = /(?<![\w\\])".*?(?<!\\)"/gs;
-/** #fff at the start of a value is a colour. */
+/** #fff at the start of a value is a color. */
 const COMMENT = /(?:(?:^|\s)(?:;|#\s)|\s#).*/s;
 /** Matches the start of a setting, but not a version constraint such as bar==1.0. The group is the delimiter. */
 const LIKE_SETTING = /^[\p{L}\w.-]+(?:\[\w*\])?\s*(=(?!=)|:(?=\s))/u;
@@ -67,8 +68,8 @@ export function readIni(text: string, settings: SettingsFlattener): void {
 }
 
 /**
- * Python continues a value with every indented line, while git, MySQL and PHP ignore indentation. An indented line
- * therefore stands by itself only if it looks like a setting or a section, and the value above looks complete.
+ * Python treats every indented line as a continuation, while git, MySQL and PHP ignore indentation. An indented line is
+ * therefore independent only if it looks like a setting or a section, and the value above it looks complete.
  */
 function isContinuation(content: string, { rows, delimiter }: OpenSetting): boolean {
   const [first = ''] = rows;
@@ -76,7 +77,7 @@ function isContinuation(content: string, { rows, delimiter }: OpenSetting): bool
   if (SECTION.test(content)) return false;
   const start = content.slice(0, LOOKAHEAD_LENGTH);
   const own = LIKE_SPACED_SETTING.test(start) ? '=' : LIKE_SETTING.exec(start)?.[1];
-  // The value is a list of assignments, as tox's setenv, or prose with a colon.
+  // The value is a list of assignments, such as tox's setenv, or prose with a colon.
   const isAssignment = LIKE_SETTING.test(first.slice(0, LOOKAHEAD_LENGTH));
   return own === undefined || isAssignment || (own === ':' && delimiter === '=');
 }

@@ -1,7 +1,7 @@
 /**
- * Reads entries from JSON: lines as `kvctl dump` prints them, lists of entries, what etcdctl and consul print, and
- * settings of any depth. Several documents may follow each other. What is not a string is stored as it is written,
- * so no digit of a number is lost.
+ * Parses entries from JSON: the lines that `kvctl dump` prints, arrays of entries, the output of etcdctl and consul,
+ * and nested configuration of any depth. A file may contain several documents. Values other than strings are stored
+ * verbatim, so numbers keep all their digits.
  */
 import {
   JsonError,
@@ -22,7 +22,7 @@ import { type Path, SettingsFlattener } from './settings.js';
 /** Fits the longest key and value with every byte escaped as \u00XX. */
 export const LINE_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Holds one line at a time, so a file may have any size. */
+/** Streams one line at a time, so the file may be of any size. */
 export async function* readJsonLines(
   input: AsyncIterable<Buffer>,
   encoding: Encoding,
@@ -55,19 +55,22 @@ export function isEntryLine(text: string): boolean {
   }
 }
 
-/** Tells the program that wrote an entry from fields that only it writes. */
+/** Identifies the program that wrote an entry by the fields that only it writes. */
 function writerOf(fields: JsonFields): LoadFormat {
   const has = (...names: string[]): boolean => names.every((name) => name in fields);
   if (has('key', 'create_revision', 'mod_revision')) return 'etcd';
   return has('key', 'flags') || has('Key', 'Flags') ? 'consul' : 'json';
 }
 
-/** @param format auto, json, etcd or consul @throws TextError when the text is not JSON */
+/**
+ * @param format auto, json, etcd or consul
+ * @throws TextError if the text is not JSON
+ */
 export function readJson(text: string, format: LoadFormat, encoding: Encoding): LoadItem[] {
   const reader = new JsonReader(text);
   const items: LoadItem[] = [];
   const settings = new SettingsFlattener(encoding, text.length);
-  /** Of each entry of etcd. etcdctl leaves out empty ones. */
+  /** The value of each etcd entry. etcdctl omits empty ones. */
   const etcdValues: unknown[] = [];
   const written = ({ start, end }: JsonNode): string => text.slice(start, end);
   const textOf = (node: JsonNode): string | null =>
@@ -95,7 +98,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
 
   function addSettings(node: JsonNode, path: Path, document: number | undefined, start = node.start): void {
     if (node.type === 'object' && node.members.length > 0) {
-      // As with JSON.parse, the last member of a name replaces the earlier ones with all that is in them.
+      // As with JSON.parse, the last member with a given name completely replaces earlier ones.
       const last = new Map(node.members.map((member) => [member.name, member]));
       for (const member of node.members) {
         const { name, value, start: nameAt } = member;
@@ -114,7 +117,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
     }
   }
 
-  /** An entry without its value is a mistake, unless --format json says that it may be a setting called "key". */
+  /** An entry without a value is an error, unless --format json allows reading it as a setting named "key". */
   const isEntry = (node: JsonNode): boolean =>
     find(node, /^key(Base64)?$/i) !== undefined &&
     (format !== 'json' || find(node, /^value(Base64)?$/i) !== undefined);

@@ -29,9 +29,9 @@ export function readConsulText(text: string, settings: SettingsFlattener, isGues
 type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
 
 /**
- * Both programs print a value of several lines as it is, so its lines look like keys. Mostly that shows, because
- * they print keys in order. `exact` is the command whose output leaves no doubt. While the format is only a guess, a
- * key without a folder among keys with one is taken for such a line, too.
+ * Both programs print multi-line values verbatim, so the continuation lines look like keys. This is usually detectable,
+ * because keys are printed in order. `exact` is the command whose output is unambiguous. If the format was only
+ * guessed, a key without a slash among keys with one is also treated as such a line.
  */
 function listing(pairs: readonly Pair[], settings: SettingsFlattener, exact: string, isGuess: boolean): void {
   const doubt = `values of several lines cannot be told from keys in this text; load reads them from ${exact}`;

@@ -1,7 +1,7 @@
 /**
- * Moves the keys and leases of an etcd into kvd. It reads etcd page by page at one revision, reads the same
- * range of kvd, and stores what differs. So the same command goes on where an earlier one ended, and catches
- * up with what has changed in etcd since. At the end both are read once more and compared.
+ * Migrates keys and leases from etcd to kvd. It reads etcd page by page at a single revision, reads the same range from
+ * kvd, and writes the differences. Rerunning the command therefore resumes an interrupted migration and catches up with
+ * later changes in etcd. At the end, both stores are read again and compared.
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
 import {
@@ -33,7 +33,7 @@ export interface MoveOptions {
   readonly prefix: Uint8Array;
   /** Delete keys that etcd does not have. */
   readonly deletes: boolean;
-  /** For each operation in kvd. `reason` is for the history. */
+  /** Options for each kvd operation. `reason` is recorded in the history. */
   readonly asking: { readonly reason?: string; readonly timeoutMs: number };
   readonly onPage?: (done: number, total: number) => void;
 }
@@ -50,9 +50,9 @@ export class EtcdMove {
   readonly different = new KeySample();
   /** Found by the comparison at the end: keys that only kvd has. */
   readonly extra = new KeySample();
-  /** For each lease: does it live? */
+  /** For each lease, whether it is still alive. */
   private readonly known = new Map<bigint, Promise<boolean>>();
-  /** The leases that were moved, by the numbers that kvd knows them by. */
+  /** The migrated leases, by their kvd lease number. */
   private readonly byNumber = new Map<number, bigint>();
 
   constructor(
@@ -61,7 +61,7 @@ export class EtcdMove {
     private readonly options: MoveOptions,
   ) {}
 
-  /** @throws CliError, KvdError. What is stored until then stays. */
+  /** @throws CliError, KvdError. Keys stored before the error are kept. */
   async run(): Promise<this> {
     try {
       await this.move();
@@ -85,7 +85,7 @@ export class EtcdMove {
     }
   }
 
-  /** Reads both once more. */
+  /** Verifies the migration by reading both stores again. */
   private async compare(): Promise<void> {
     this.known.clear();
     for await (const { missing, extra } of this.differences()) {
@@ -95,7 +95,7 @@ export class EtcdMove {
     }
   }
 
-  /** Compares range after range: what kvd lacks, and what only kvd has. */
+  /** Compares the stores range by range, yielding the entries that kvd lacks and those that only kvd has. */
   private async *differences(): AsyncGenerator<{
     readonly missing: readonly EtcdEntry[];
     readonly extra: readonly Entry[];
@@ -146,7 +146,7 @@ export class EtcdMove {
     for (const [line, entry] of entries.entries()) {
       const { key, value, lease } = entry;
       if (isTooLarge(entry)) this.tooLarge.add(key);
-      // A key whose lease has ended since is gone from etcd, too.
+      // A key whose lease has expired in the meantime is gone from etcd as well.
       else if (await this.isAlive(entry)) {
         const options = lease === 0n ? asking : { ...asking, lease: leaseNumber(lease) };
         await puts.put({ key, value, line, isLeased: lease !== 0n }, options);
@@ -174,7 +174,7 @@ export class EtcdMove {
     await Promise.all(Array.from({ length: LEASES_AT_ONCE }, lane));
   }
 
-  /** Grants a lease with the same id and the time that it has left. False when it has ended in etcd. */
+  /** Grants a lease with the same id and its remaining TTL. Returns false if it has expired in etcd. */
   private moveLease(id: bigint): Promise<boolean> {
     const known = this.known.get(id) ?? this.grant(id);
     this.known.set(id, known);
@@ -229,7 +229,7 @@ interface EtcdEntry {
 
 interface EtcdPage {
   readonly entries: readonly EtcdEntry[];
-  /** How many keys there are from the first one of the page on. */
+  /** The number of keys from the first key of this page to the end of the range. */
   readonly count: number;
   readonly revision: string;
 }
@@ -240,12 +240,12 @@ interface EtcdLease {
 }
 
 const TIMEOUT_MS = 30_000;
-/** etcd's word for a range without an end. */
+/** etcd's marker for an unbounded range. */
 const NO_END = Buffer.of(0);
 
 /**
- * Asks an etcd by its JSON gateway, which every etcd since 3.4 serves beside gRPC. Keys and values are base64
- * there, and numbers of 64 bits are text. Fields with 0 or nothing in them are left out.
+ * A client for etcd's JSON gateway, which etcd has served alongside gRPC since 3.4. The gateway encodes keys and values
+ * as base64 and 64-bit integers as strings, and omits fields that are zero or empty.
  */
 export class EtcdGateway {
   readonly name: string;
@@ -253,7 +253,7 @@ export class EtcdGateway {
   private readonly agent: http.Agent;
   private token = '';
 
-  /** @throws CliError usage when the URL is none */
+  /** @throws CliError usage if the URL is invalid */
   constructor(
     private readonly access: EtcdAccess,
     private readonly stop?: AbortSignal,
@@ -273,8 +273,9 @@ export class EtcdGateway {
   }
 
   /**
-   * The next keys from `from` on that begin with `prefix`. `revision`: as of then; 0: now.
-   * @throws CliError refused, also when etcd no longer has the revision; unavailable
+   * Returns the next page of keys that begin with `prefix`, starting at `from`, as of `revision` (0 for the current
+   * one).
+   * @throws CliError refused, including when etcd has compacted the revision; unavailable
    */
   async range(prefix: Uint8Array, from: Uint8Array, limit: number, revision: string): Promise<EtcdPage> {
     const end = prefixEnd(prefix);
@@ -299,12 +300,12 @@ export class EtcdGateway {
     return objectsIn(leases).map(({ ID }) => BigInt(String(ID)));
   }
 
-  /** Null when the lease has ended. */
+  /** Returns null if the lease has expired. */
   async lease(id: bigint): Promise<EtcdLease | null> {
     const { TTL = '0', grantedTTL = '0' } = await this.ask('/v3/lease/timetolive', { ID: String(id) });
     if (Number(grantedTTL) <= 0 || Number(TTL) < 0) return null;
     const ttlMs = Math.min(Number(grantedTTL) * 1_000, LEASE_TTL_MS_MAX);
-    // etcd tells whole seconds, rounded down.
+    // etcd reports whole seconds, rounded down.
     return { ttlMs, leftMs: Math.min((Number(TTL) + 1) * 1_000, ttlMs) };
   }
 
@@ -313,7 +314,7 @@ export class EtcdGateway {
     try {
       return await this.post(path, body);
     } catch (error) {
-      // A token ends after some minutes, when etcd's leader starts anew, or when its users or roles change.
+      // A token becomes invalid after a few minutes, when etcd's leader restarts, or when its users or roles change.
       if (
         !(error instanceof CliError) ||
         !/invalid auth token|revision of auth store is old/.test(error.message)
@@ -378,7 +379,7 @@ export class EtcdGateway {
   }
 }
 
-/** What OpenSSL says of certificates, with the option that helps. */
+/** Adds the relevant option to an OpenSSL certificate error. */
 function whyNot(message: string): string {
   if (/alert certificate required/.test(message)) return 'it asks for a certificate: --from-cert, --from-key';
   return /certificate/.test(message) ? `${message}: --from-ca names the file with its CA` : message;

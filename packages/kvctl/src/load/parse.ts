@@ -11,9 +11,9 @@ import { readProperties } from './properties.js';
 import { SettingsFlattener } from './settings.js';
 
 export interface Source {
-  /** With LF at the end of each line. */
+  /** With line endings normalized to LF. */
   readonly text: string;
-  /** With the line ends of the file, which belong to a value in quotes. */
+  /** With the file's original line endings, which are significant inside a quoted value. */
   readonly whole: string;
   readonly encoding: Encoding;
   /** True when --format was not given. */

@@ -1,4 +1,7 @@
-/** Finds out whether a no-break space or a Markdown code fence is why a file cannot be read, in any format. Pure. */
+/**
+ * Diagnoses copy-and-paste errors in any format: checks whether a no-break space or a Markdown code fence is the reason
+ * that a file does not parse. Pure.
+ */
 import {
   CODE_FENCE,
   CODE_FENCE_PROBLEM,
@@ -8,7 +11,7 @@ import {
 } from '@kvd/protocol';
 import { type BadEntry, type LineNote, shortened } from './entry.js';
 
-/** The problem of an unusual space where the syntax needs an ordinary one, or none. */
+/** The error message for an unusual space where the syntax needs an ordinary space or none. */
 export function spaceProblem(space: string): string {
   const remedy = ZERO_WIDTH_SPACE.test(space) ? 'delete it' : 'replace it with an ordinary space';
   return `${describeSpace(space)} is in this line; ${remedy}`;
@@ -38,10 +41,10 @@ export function leadingFence(text: string): BadEntry | undefined {
 }
 
 /**
- * A fence or an unusual space may be legitimate, inside a value. It is therefore blamed only if the reader gets further
- * without it.
+ * A fence or an unusual space can be legitimate inside a value, so it is reported as the cause only if the parser gets
+ * further without it.
  *
- * @param firstProblem reads a repaired text in the same way as the one that gave `bad`
+ * @param firstProblem parses a repaired text in the same way as the text that produced `bad`
  */
 export async function findPasteError(
   text: string,
@@ -70,7 +73,7 @@ export async function findPasteError(
   const before = rows.slice(0, bad.line).findLastIndex(hasSpace);
   const index = before < 0 ? rows.findIndex(hasSpace) : before;
   const problem = spaceProblem(UNUSUAL_SPACE.exec(rows[index] ?? '')?.[0] ?? '');
-  // The reader may have named the character itself, and more exactly.
+  // The parser may already have named the character, and more precisely.
   return /\(U\+[\dA-F]{4}\)/.test(bad.problem) ? bad : blame(index + 1, problem, bad);
 }
 

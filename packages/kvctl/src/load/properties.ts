@@ -14,7 +14,7 @@ export function readProperties(text: string, settings: SettingsFlattener): void 
     const end = endOfName(content);
     const name = content.slice(0, end);
     const value = content.slice(end).replace(SEPARATOR, '');
-    // Java would make these part of a name that no program asks for.
+    // Java would make these characters part of a name that no program would ever look up.
     if (CODE_FENCE.test(content)) throw new TextError(CODE_FENCE_PROBLEM, line);
     const space = end === content.length ? UNUSUAL_SPACE.exec(name)?.[0] : edgeSpace(name);
     if (space !== undefined) throw new TextError(spaceProblem(space), line);

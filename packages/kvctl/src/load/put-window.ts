@@ -1,18 +1,19 @@
 /**
- * Runs puts in parallel, limited in number and bytes. There is one per key at a time, so the later line wins.
- * Remembers the first failure. A put that was not answered in time while others were is tried again, with less
- * under way: it waited behind them.
+ * A sliding window of concurrent puts, bounded in count and bytes. Only one put per key is in flight, so the later line
+ * wins. Records the first failure. A put that timed out while others succeeded was queued behind them, so it is retried
+ * with a smaller window.
  */
 import { KvdError, type KvdClient, type PutOptions } from '@kvd/client';
 import type { LoadEntry } from './entry.js';
 
 /**
- * The most puts under way. It is enough to fill batches; with more, an error would show up far from its line.
+ * The maximum number of puts in flight. This is enough to fill batches; with more, an error would surface far from its
+ * line.
  */
 const IN_FLIGHT_MAX = 1024;
 const IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024;
 const IN_FLIGHT_BYTES_MIN = 64 * 1024;
-/** Codes of puts that were not answered in time. */
+/** Error codes of puts that timed out. */
 const LATE: ReadonlySet<string> = new Set(['KVD_OUTCOME_UNKNOWN', 'KVD_TIMEOUT']);
 
 export class PutWindow {
@@ -23,7 +24,7 @@ export class PutWindow {
   private readonly keys = new Set<string>();
   private bytes = 0;
   private bytesMax = IN_FLIGHT_BYTES_MAX;
-  /** Puts that were late are tried again one after the other. */
+  /** Puts that timed out are retried sequentially. */
   private late: Promise<void> = Promise.resolve();
   private wake: (() => void) | null = null;
 
@@ -65,8 +66,8 @@ export class PutWindow {
   }
 
   /**
-   * Returns false if the put was late and is certainly not done. @throws KvdError when nothing else was
-   * stored either
+   * Returns false if the put timed out and was definitely not applied.
+   * @throws KvdError if no other put succeeded in the meantime either
    */
   private async isStored(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<boolean> {
     const { stored } = this;
@@ -76,7 +77,7 @@ export class PutWindow {
     } catch (error) {
       const isLate = error instanceof KvdError && LATE.has(error.code);
       if (!isLate || this.stored === stored) throw error;
-      // The put may yet be done, after a later line with the same key. Asking for its outcome rules that out.
+      // The put could still be applied, after a later line with the same key. Querying its outcome rules that out.
       const { operationId } = error;
       const status = operationId === undefined ? 'never' : (await this.client.outcome(operationId)).status;
       return status === 'applied' || status === 'answered';

@@ -1,6 +1,6 @@
 /**
- * Reads the entries of a file in any format. JSON lines may have any size. Other formats are read and checked
- * as a whole.
+ * Reads the entries of a file in any format. JSON lines are streamed and may be of any size. Other formats are read and
+ * validated as a whole.
  */
 import { KvdError, readPlainText, TextError } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
@@ -23,7 +23,7 @@ export interface ReadOptions {
   readonly file?: string;
   /** Entries that begin before this line are skipped. */
   readonly fromLine?: number | undefined;
-  /** Throws a KvdError for an entry that the cluster would refuse, so that nothing of the file is stored. */
+  /** Throws a KvdError for an entry that the cluster would reject, so that no part of the file is stored. */
   readonly validate?: (entry: LoadEntry) => void;
 }
 
@@ -67,7 +67,7 @@ async function readWhole(
   // Java's resource bundles fall back to the traditional encoding of the format in the same way.
   const isLatin1 = (named ?? format) === 'properties' && !isUtf8(bytes);
   const text = readPlainText(isLatin1 ? Buffer.from(bytes.toString('latin1')) : bytes);
-  // Old Macs had CR everywhere.
+  // Classic Mac OS files use CR for all line endings.
   const whole = bytes.includes('\n') ? bytes.toString() : text;
   const source: Source = { text, whole, encoding, isGuess: format === 'auto' };
   const read = async (from: Source): Promise<LoadItem[]> => {

@@ -21,7 +21,7 @@ export interface Setting {
 export const DEPTH_MAX = 100;
 export const TOO_DEEP = `it is nested more than ${DEPTH_MAX} levels deep`;
 
-/** Keeps the entries of the largest file within the heap that Node.js has by default. */
+/** Keeps the entries of the largest file within the default heap size of Node.js. */
 const SETTINGS_MAX = 2_000_000;
 
 export function tooMany(limit: number, what: string): string {
@@ -92,7 +92,7 @@ export class SettingsFlattener {
     );
   }
 
-  /** Shows the first path that became a folder, and the first list. */
+  /** Adds a note for the first nested path that became a directory, and for the first list. */
   private explain(key: string, path: Path, line: number): void {
     const isInList = path.some((name) => typeof name === 'number');
     const rule = isInList ? 'items of lists are numbered' : 'paths are folders';

@@ -1,7 +1,7 @@
 /**
- * Reads the entries of a CSV or TSV table as spreadsheets save it. It finds out the separator, the header may
- * follow a title, and empty rows are skipped. The columns are key and value, or keyBase64 and valueBase64.
- * Other columns are left out. Blanks belong to a key or value, except those around quotes. Pure.
+ * Parses the entries of a CSV or TSV table as spreadsheets save it. The separator is detected, the header may follow a
+ * title, and empty rows are skipped. The columns are key and value, or keyBase64 and valueBase64; other columns are
+ * ignored. Whitespace is part of a key or value, except around quotes. Pure.
  */
 import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
@@ -13,7 +13,7 @@ import { noteOnEdgeSpace } from './paste-errors.js';
 const HEADER_LINES_MAX = 50;
 const [CR, LF] = [13, 10];
 const FIELDS = ['key', 'keyBase64', 'value', 'valueBase64', 'lease'] as const;
-/** Matches a long number that a spreadsheet has shortened. Its other digits are lost. */
+/** Matches a long number that a spreadsheet has converted to scientific notation, losing digits. */
 const SHORTENED = /^-?\d([.,]\d+)?E[+]?\d+$/;
 
 export interface Header {
@@ -26,7 +26,7 @@ export interface Header {
 /** The first line with a column for keys and one for values. Undefined when there is none. */
 export function findHeader(text: string, separators = ['\t', ';', ',', '|']): Header | undefined {
   let offset = 0;
-  // Line ends are between the rows.
+  // The split result alternates between rows and line endings.
   for (const [index, row] of text.split(/(\r\n?|\n)/, 2 * HEADER_LINES_MAX).entries()) {
     const separator = separators.find((each) => {
       const names = row.split(each).map(nameOf);
@@ -62,12 +62,12 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   if (twice !== undefined) return [{ line, problem: `two columns are called ${twice}` }];
   const others = names.filter((name, index) => columns[index] === undefined && name !== '');
   if (others.length > 0) notes.push({ line, note: `left out other columns: ${others.join(', ')}` });
-  // Where the header has blanks beside its names, those in the rows may be there for the eye only.
+  // If the header has spaces around its names, spaces in the rows may also be only for alignment.
   if (head.some(({ hasEdges }) => hasEdges)) notes.push(...noteOnBlanks(rest, columns));
   return [...notes, ...rest.flatMap((row) => readRow(row, columns, separator, encoding))];
 }
 
-/** The field in each column. Undefined: the column is left out. */
+/** The field of each column, or undefined for an ignored column. */
 type Columns = readonly (string | undefined)[];
 
 interface Row {
@@ -78,7 +78,7 @@ interface Row {
 
 interface Cell {
   readonly text: string;
-  /** True if the cell is empty, or has blanks without quotes. */
+  /** True if the cell is empty or contains only unquoted whitespace. */
   readonly isBlank: boolean;
   /** True when the text begins or ends with blanks that are not in quotes. */
   readonly hasEdges: boolean;
@@ -101,8 +101,8 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
       start += bytes[start] === CR && bytes[start + 1] === LF ? 2 : 1;
     }
   };
-  // The parser trims either all cells or none. It trims all, and cells without quotes are read once more from
-  // the bytes, with their blanks.
+  // The parser trims either all cells or none. Let it trim all, and reread unquoted cells from the bytes to recover
+  // their whitespace.
   const onCell = (trimmed: string, { bytes: cellEnd, quoting, empty_lines }: InfoField): string => {
     skipEmptyLines(empty_lines);
     const cell = quoting ? trimmed : bytes.toString('utf8', start, cellEnd);

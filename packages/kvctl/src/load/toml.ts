@@ -1,6 +1,6 @@
 /**
- * Reads the settings of a TOML file. This parser tells where each value stands, so numbers and dates stay as they
- * are written. Others return 1.1 for 1.10. Pure.
+ * Reads the settings of a TOML file. This parser reports the position of each value, so numbers and dates can be stored
+ * verbatim; other parsers return 1.1 for 1.10. Pure.
  */
 import { TextError } from '@kvd/protocol';
 import { type AST, getStaticTOMLValue, ParseError, parseTOML } from 'toml-eslint-parser';
@@ -11,9 +11,12 @@ import { checkTomlLimits } from './toml-limits.js';
 /** Matches a setting whose value is a word or a path without quotes, as INI and dotenv files have them. */
 const BARE_WORD = /^\s*[\w.-]+\s*=\s*(?!(?:true|false|inf|nan)\b)[A-Za-z/]/;
 
-/** @param whole with the line ends of the file @throws TextError when the text is not TOML */
+/**
+ * @param whole the text with the file's original line endings
+ * @throws TextError if the text is not TOML
+ */
 export function readToml(whole: string, settings: SettingsFlattener): void {
-  // Taken for a line end, it would change a string or make a setting of the rest of a comment.
+  // If a lone CR were treated as a line ending, it would alter a string or turn the rest of a comment into a setting.
   const stray = whole.search(/\r(?!\n)/);
   if (stray >= 0)
     throw new TextError(

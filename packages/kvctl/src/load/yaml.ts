@@ -64,7 +64,7 @@ export function readYaml(text: string, settings: SettingsFlattener): void {
     if (value.type === 'scalar')
       settings.add({ line, path, text: value.isNull ? null : value.text }, document);
     else if (value.children.size === 0) settings.add({ line, path, text: null }, document);
-    // What an alias repeats has the line of the alias.
+    // Values repeated by an alias get the line of the alias.
     else
       for (const [name, child] of value.children)
         add({ line: Math.max(line, child.line), value: child.value }, [...path, name], document);
@@ -134,7 +134,10 @@ class Resolver {
     return { type: 'scalar', size: 1, text, isNull };
   }
 
-  /** To YAML a no-break space is a letter, so one that stands for a space silently changes the structure. */
+  /**
+   * YAML treats a no-break space as an ordinary character, so one used in place of a space silently changes the
+   * structure.
+   */
   private checkSpaces(node: Scalar.Parsed): void {
     const { text } = this.syntax;
     const [start, end] = node.range;

@@ -1,7 +1,8 @@
 /**
- * Reads and changes the members over HTTP (/v1/members). Any replica passes the request to the leader, so
- * when one does not answer, the next one is asked. A change says what the members are to be, so it may be
- * sent again whatever became of it. The exception is `move-leader` without a replica, which would move it twice.
+ * An HTTP client for reading and changing the membership (/v1/members). Any replica forwards the request to the leader,
+ * so the client fails over to the next replica if one does not respond. A change states the desired membership, so it
+ * is idempotent and can always be retried. The exception is `move-leader` without a replica, which would transfer
+ * leadership twice.
  */
 import { ERRORS, KvdError, type TlsDialler } from '@kvd/client';
 import {
@@ -16,22 +17,24 @@ import { unavailable } from '../errors.js';
 import { type HttpAnswer, HttpError, httpCall, notKvd } from '../http.js';
 
 /**
- * An attempt gets a third of the whole time, and at least a second. A paused replica accepts the connection
- * and never answers.
+ * Each attempt gets a third of the total timeout, but at least a second, because a paused replica accepts the
+ * connection and never responds.
  */
 const ATTEMPT_MS_MIN = 1_000;
 const ATTEMPTS_IN_TIME = 3;
 const PAUSE_MS = 100;
-/** With less time left there is no further attempt. Its timeout would hide the error of an earlier one. */
+/**
+ * No further attempt starts with less time left than this, because its timeout would mask the error of an earlier one.
+ */
 const ATTEMPT_MS_LEAST = 300;
 /**
- * The replica must give up first, and say why. So a part of an attempt's time is kept for the answer to
- * travel.
+ * The replica must time out first, so that it can report why. Part of each attempt's time is therefore reserved for the
+ * response to travel back.
  */
 const ANSWER_SHARE = 1 / 3;
 const ANSWER_MS_MAX = 500;
 
-/** No replica answered. Errors that a replica answered say more. */
+/** No replica responded. An error returned by a replica is more informative and takes precedence. */
 class Unanswered extends KvdError {}
 
 export class MembersClient {
@@ -82,7 +85,7 @@ export class MembersClient {
 
   private async attempt(query: MembersQuery | null, leftMs: number): Promise<MembersReport> {
     const address = this.addresses[this.at] ?? '';
-    // A hand-over is answered after an election, or after several if the replicas have to retry it.
+    // A leadership transfer returns only after an election, or after several if the replicas have to retry it.
     const isHandOver = query?.change?.type === 'move-leader' && !query.plan;
     const patienceMs = isHandOver ? leftMs : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_IN_TIME);
     const attemptMs = Math.ceil(Math.max(1, Math.min(leftMs, patienceMs)));
@@ -103,7 +106,7 @@ export class MembersClient {
     }
   }
 
-  /** Remembers the members. The given endpoints may leave the cluster. */
+  /** Adds the members to the address list, because the configured endpoints may leave the cluster. */
   private learn(report: MembersReport): void {
     for (const { address } of report.members)
       if (!this.addresses.includes(address)) this.addresses.push(address);
@@ -115,7 +118,7 @@ function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
   return ERRORS[error.code].retry && !(movesToAny && error.outcome === 'unknown');
 }
 
-/** A change is certainly not done only when no connection was made. */
+/** A change is known not to have been applied only if no connection was made. */
 function lostConnection(error: unknown, address: string, isChange: boolean): KvdError {
   const why = `${address}: ${error instanceof Error ? error.message : String(error)}`;
   const isRefused = error instanceof HttpError && error.isRefused;

@@ -1,4 +1,4 @@
-/** Judges from the leader's report whether a change of the members is done, and what it waits for. Pure. */
+/** Determines from the leader's report whether a membership change is complete, and what it is waiting for. Pure. */
 import type { MemberChange, MemberReport, MembersReport } from '@kvd/protocol';
 import { lagText } from './members-text.js';
 
@@ -6,11 +6,11 @@ export interface Progress {
   readonly isDone: boolean;
   /** What the change waits for. The text changes only when the change waits for something else. */
   readonly stage: string;
-  /** How far it is, which changes all the time. May be empty. */
+  /** Progress within the stage, which changes constantly. May be empty. */
   readonly detail: string;
 }
 
-/** `leaderBefore` led when the change was requested. */
+/** `leaderBefore` is the replica that was leader when the change was requested. */
 export function progressOf(change: MemberChange, report: MembersReport, leaderBefore: number): Progress {
   const open = openStep(change, report, leaderBefore);
   if (open !== null) return { isDone: false, detail: '', ...open };
@@ -26,7 +26,7 @@ interface OpenStep {
   readonly detail?: string;
 }
 
-/** What the change still waits for. Null: the members are as it says. */
+/** Returns the step that the change is still waiting for, or null if the membership matches the request. */
 function openStep(change: MemberChange, report: MembersReport, leaderBefore: number): OpenStep | null {
   switch (change.type) {
     case 'add':
@@ -70,7 +70,7 @@ function leaving(id: number, report: MembersReport): OpenStep | null {
   return memberOf(report, id) === undefined ? null : { stage: `replica ${id} leaves` };
 }
 
-/** Null when the replica votes and no change of its role is open. */
+/** Returns null if the replica is a voter and no role change is pending. */
 function becoming(id: number, report: MembersReport): OpenStep | null {
   const member = memberOf(report, id);
   if (member === undefined) return { stage: `replica ${id} is no longer a member` };

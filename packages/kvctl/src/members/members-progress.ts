@@ -1,4 +1,7 @@
-/** Shows on stderr how a change goes on: one changing line on a terminal, else a line for each stage. */
+/**
+ * Shows the progress of a membership change on stderr: a single updating line on a terminal, otherwise one line per
+ * stage.
+ */
 import type { Output } from '../io/output.js';
 import type { Progress } from './members-goal.js';
 
@@ -25,7 +28,7 @@ export class MembersProgress {
     this.stage = stage;
   }
 
-  /** Clears the line, so that results and errors begin on their own. */
+  /** Clears the line, so that results and errors start on a clean one. */
   end(): void {
     if (this.isLineOpen) this.terminal.write('\r\u001b[2K');
     this.isLineOpen = false;

@@ -1,4 +1,4 @@
-/** Formats members, plans and what a cluster survives for people. Pure. */
+/** Formats members, change plans and the fault tolerance of a cluster as human-readable text. Pure. */
 import type { MemberChange, MemberReport, MembersReport, PlanStep, Tolerance } from '@kvd/protocol';
 import Table from 'cli-table3';
 
@@ -18,7 +18,7 @@ export function membersText(report: MembersReport): string {
   return [table.toString(), ...standingText(report)].join('\n');
 }
 
-/** Describes the quorum and what the cluster survives. */
+/** Describes the quorum and the fault tolerance of the cluster. */
 export function standingText({ tolerance, slot, inForce, done, readmit }: MembersReport): string[] {
   const state = done
     ? ''
@@ -44,7 +44,7 @@ function atLeast0(count: number): number {
   return Math.max(0, count);
 }
 
-/** False for a step that even --force cannot make. Its figures for afterwards mean nothing. */
+/** False for a step that is impossible even with --force. Its "after" figures are meaningless. */
 export function canBe({ refused, forceable }: PlanStep): boolean {
   return refused === '' || forceable;
 }
@@ -69,7 +69,7 @@ function stepLines(step: PlanStep, number: number): string[] {
   ];
 }
 
-/** Says what a change has done. */
+/** Describes a completed change. */
 export function doneText(change: MemberChange, report: MembersReport): string {
   const id = change.type === 'accept-quorum' ? 0 : change.replicaId;
   const role = report.members.find((member) => member.id === id)?.role ?? 'learner';
@@ -98,7 +98,7 @@ function roleText({ role, leader, promoteTo, replaces }: MemberReport): string {
   return promoteTo === null ? role : `${role}, to be ${promoteTo}${instead}`;
 }
 
-/** The slots of a restored or recovered cluster begin above this. Who is so far behind has nothing yet. */
+/** The slots of a restored or recovered cluster start above this. A replica that lags this far has no data yet. */
 const ALL_SLOTS = 1_000_000_000;
 
 export function lagText(lag: number | null): string {

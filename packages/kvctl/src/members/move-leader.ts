@@ -1,4 +1,4 @@
-/** Moves leadership, and finds out where it really is afterwards. */
+/** Leadership transfer: requests it, then verifies which replica actually leads. */
 import { KvdError } from '@kvd/client';
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import type { MembersClient } from './members-client.js';
@@ -14,11 +14,11 @@ export interface LeaderMove {
 }
 
 /**
- * Replicas retry a failed hand-over while the request has time. It is repeated here when that time has run out, and
- * for replicas of release 0.4.0 and older, which answer before the hand-over and never retry.
+ * Replicas retry a failed leadership transfer until the request times out. This function retries after that, and also
+ * for replicas of release 0.4.0 and older, which respond before the transfer and never retry.
  *
- * @param mayRepeat false: no further attempt begins
- * @throws KvdError the leader refuses, or no leader can be asked
+ * @param mayRepeat if it returns false, no further attempt starts
+ * @throws KvdError if the leader rejects the request, or no leader is reachable
  */
 export async function moveLeader(
   client: Pick<MembersClient, 'ask' | 'request'>,

@@ -1,6 +1,6 @@
 /**
- * The program that program.ts runs when kvctl was killed: it ends all processes of the program that
- * kvctl ran.
+ * The cleanup script that program.ts runs if kvctl is killed. It terminates the process tree of the program that kvctl
+ * was running.
  */
 import { Offspring } from './offspring.js';
 

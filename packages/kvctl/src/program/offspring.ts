@@ -1,23 +1,23 @@
 /**
- * Finds and ends all processes of a program that kvctl runs: the program, what it started, and so on. Reads /proc or runs
- * ps, which needs no native add-on. Windows has neither, nor signals: there taskkill ends the program's process tree.
+ * Finds and terminates the process tree of a program that kvctl runs: the program and all its descendants. Reads /proc
+ * or runs ps, so no native add-on is needed. Windows has neither, and no signals; there, taskkill terminates the tree.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** The environment variable with the marks of every kvctl above a process. */
+/** The environment variable that holds the marks of all kvctl ancestors of a process. */
 const VARIABLE = 'KVD_RUN_BY';
 const POLL_MS_MIN = 20;
 const POLL_MS_MAX = 250;
 
 export class Offspring {
-  /** The work of end(). Null before it is called, and when all processes have ended. */
+  /** The termination started by end(). Null before that call, and once all processes have exited. */
   ending: Promise<void> | null = null;
   private killAtMs = Number.POSITIVE_INFINITY;
   private sparesDaemons = true;
-  /** The processes found at the last look. */
+  /** The processes found by the last scan. */
   private known = new Set<number>();
 
   /** `mark` is in the environment of every process of the program. */
@@ -29,12 +29,12 @@ export class Offspring {
     return { [VARIABLE]: outer === undefined ? this.mark : `${outer},${this.mark}` };
   }
 
-  /** Notes the process of the program itself. */
+  /** Records the pid of the program itself. */
   began(pid: number): void {
     this.known.add(pid);
   }
 
-  /** Forgets the process of the program, which has ended. Another process may get its number. */
+  /** Forgets the pid of the program after it exits, because the pid may be reused. */
   ended(pid: number): void {
     this.known.delete(pid);
   }
@@ -43,7 +43,7 @@ export class Offspring {
     for (const pid of this.alive(false)) send(pid, name);
   }
 
-  /** Returns the processes that run. `sparesDaemons` leaves out those that made a session of their own. */
+  /** Returns the running processes. `sparesDaemons` excludes those that started their own session. */
   alive(sparesDaemons: boolean): number[] {
     const all = process.platform === 'win32' ? stillRunning(this.known) : processes(this.mark);
     const found = descendants(all, this.known).filter(({ pid }) => pid !== process.pid);
@@ -52,7 +52,9 @@ export class Offspring {
     return found.filter((each) => !sparesDaemons || each.session === session).map(({ pid }) => pid);
   }
 
-  /** Sends SIGTERM to all, and SIGKILL to those that still run after `graceMs`. Resolves when all ended. */
+  /**
+   * Sends SIGTERM to all processes, and SIGKILL to those still running after `graceMs`. Resolves when all have exited.
+   */
   end(graceMs: number, { sparesDaemons = false } = {}): Promise<void> {
     this.killAtMs = Math.min(this.killAtMs, performance.now() + graceMs);
     this.sparesDaemons &&= sparesDaemons;
@@ -89,13 +91,13 @@ function send(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal);
   } catch {
-    // The process has ended, or belongs to another user. end() goes on waiting for it.
+    // The process has exited, or belongs to another user. end() keeps waiting for it.
   }
 }
 
-/** Ends a process of Windows and its descendants at once. Returns false if that failed. */
+/** Kills a Windows process and its descendants immediately. Returns false on failure. */
 function killTree(pid: number): boolean {
-  // With its full path, because Windows would look in the current directory first.
+  // Use the full path, because Windows searches the current directory first.
   const taskkill = `${process.env['SystemRoot'] ?? 'C:\\Windows'}\\System32\\taskkill.exe`;
   return spawnSync(taskkill, ['/pid', String(pid), '/t', '/f'], { stdio: 'ignore' }).status === 0;
 }
@@ -140,8 +142,8 @@ function processes(mark: string): Process[] {
 }
 
 /**
- * Returns the processes of `known` and all their descendants. When a parent ends, its children get another
- * parent. The mark finds them: every process passes it on in its environment.
+ * Returns the processes in `known` and all their descendants. Orphans are reparented when their parent exits, so they
+ * are found by the mark, which every process inherits in its environment.
  */
 function descendants(all: readonly Process[], known: ReadonlySet<number>): Process[] {
   const found = new Map(
@@ -162,12 +164,12 @@ export function isInForeground(): boolean {
 }
 
 /**
- * Returns the state, parent, group, session, terminal, the terminal's foreground group, and so on. Number 19 is the start
- * time in ticks since boot. Empty: the process is gone. (proc(5))
+ * Returns the fields of /proc/PID/stat: state, parent, group, session, terminal, the terminal's foreground group, and
+ * so on. Index 19 is the start time in ticks since boot. Empty if the process is gone. See proc(5).
  */
 export function statOf(pid: number): string[] {
   const stat = readProc(pid, 'stat');
-  // The name of the program, which comes before them, may contain blanks and brackets.
+  // The program name, which precedes these fields, may contain spaces and parentheses.
   return stat === '' ? [] : stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }
 

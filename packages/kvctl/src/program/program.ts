@@ -17,11 +17,11 @@ const WHY_NOT: Readonly<Record<string, string>> = {
   EACCES: 'it is not executable',
 };
 
-/** Time from SIGTERM to SIGKILL when kvctl is told to end. */
+/** Grace period between SIGTERM and SIGKILL when kvctl is asked to stop. */
 const END_MS = 10_000;
-/** Time from SIGTERM to SIGKILL when the program has lost its permit. */
+/** Grace period between SIGTERM and SIGKILL when the program has lost its permit. */
 const KILL_MS = 5_000;
-/** Time for background processes to end by themselves after the program. */
+/** Time for background processes to exit on their own after the program. */
 const SETTLE_MS = 250;
 
 export interface ProgramOptions {
@@ -30,13 +30,13 @@ export interface ProgramOptions {
   readonly env: Readonly<Record<string, string>>;
   /** The content of its stdin. Undefined: it shares kvctl's stdin. */
   readonly input?: string;
-  /** The program is ended when it loses this. */
+  /** The program is terminated if this is lost. */
   readonly permit?: Permit;
   readonly stop: Stop;
   readonly out: Output;
 }
 
-/** A right to run that can be lost, as a lock. No process of the program may outlive it. */
+/** A revocable permission to run, such as a lock. No process of the program may outlive it. */
 export interface Permit {
   /** Fires when the permit is lost. */
   readonly signal: AbortSignal;
@@ -45,8 +45,8 @@ export interface Permit {
 }
 
 /**
- * Runs the program and returns its exit code, or 128 and the number of the signal that ended it. The program
- * stays in kvctl's process group and so keeps its terminal: Ctrl-C and Ctrl-Z reach both.
+ * Runs the program and returns its exit code, or 128 plus the number of the signal that killed it. The program stays in
+ * kvctl's process group and so keeps its terminal: Ctrl-C and Ctrl-Z reach both.
  */
 export async function runProgram({ words, env, input, permit, stop, out }: ProgramOptions): Promise<number> {
   const [file = '', ...args] = words;
@@ -59,10 +59,10 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
   child.stdin?.on('error', () => undefined).end(input);
   const { pid } = child;
   if (pid === undefined) return whyNot(child, file, out);
-  // A program that changed its user cannot be signalled.
+  // A program that changed its user cannot be signaled.
   child.on('error', () => undefined);
   offspring.began(pid);
-  // On Windows, Node.js has its child processes ended when it ends itself.
+  // On Windows, Node.js terminates its child processes when it exits.
   const isGuarded = permit !== undefined && process.platform !== 'win32';
   const dismissGuard = isGuarded ? guardOrphans(offspring.mark, pid, permit) : null;
   let isTold = false;
@@ -92,8 +92,8 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
 }
 
 /**
- * Ends the background processes that a program left behind when it ended by itself. A process that made a
- * session of its own was meant to stay.
+ * Terminates the background processes that a program left behind when it exited on its own. A process that started its
+ * own session is a daemon and is left running.
  */
 async function endRest(offspring: Offspring, file: string, out: Output): Promise<void> {
   let left: number[] = [];
@@ -109,12 +109,12 @@ async function whyNot(child: ChildProcess, file: string, out: Output): Promise<n
 }
 
 /**
- * Ends the program when kvctl was killed (kill -9) and cannot do it. A shell waits on a pipe from kvctl, which closes
- * without a word when kvctl is gone. The shell has a session of its own, so that Ctrl-C does not end it. Returns what
- * dismisses it.
+ * Starts a watchdog that terminates the program if kvctl is killed (kill -9) and cannot do so itself. The watchdog is a
+ * shell that reads a pipe from kvctl, which closes without any input if kvctl dies. The shell has its own session, so
+ * that Ctrl-C does not kill it. Returns a function that dismisses it.
  */
 function guardOrphans(mark: string, pid: number, { ttlMs }: Permit): () => void {
-  // Nobody renews the permit then, so all must be over before it ends.
+  // The permit is no longer renewed by then, so everything must have exited before it expires.
   const graceMs = Math.min(KILL_MS, ttlMs / 2);
   const argv = [
     process.execPath,

@@ -1,6 +1,6 @@
 /**
- * The token that kvctl shows: from --token-file, or KVCTL_TOKEN. Never an argument, which everybody on the
- * machine can read in the list of processes.
+ * The token that kvctl authenticates with, from --token-file or KVCTL_TOKEN. It is never taken as an argument, which
+ * every user of the machine could read in the process list.
  */
 import { readFileSync } from 'node:fs';
 import { reasonOf, usage } from '../errors.js';

@@ -1,6 +1,6 @@
 /**
- * Asks a cluster about its tokens, and changes them: over HTTP, or as the owner of a replica's machine (tokens.ts
- * in @kvd/protocol).
+ * A client for reading and changing a cluster's tokens and permissions, either over HTTP or as the owner of a replica's
+ * machine (tokens.ts in @kvd/protocol).
  */
 import {
   type JsonFields,
@@ -23,12 +23,15 @@ export function newToken(): string {
   return `${TOKEN_PREFIX}${randomBytes(32).toString('base64url')}`;
 }
 
-/** A repeated change is done once, because all attempts have the same idempotency key. */
+/** A retried change is applied only once, because all attempts share one idempotency key. */
 export function changeRights(reach: Reach, body: unknown): Promise<JsonFields> {
   return askCluster(reach, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
 }
 
-/** With `list`, to an admin, also which tokens there are. `token`: another one than kvctl shows. */
+/**
+ * Returns the authentication status. With `list`, an admin also gets the list of tokens. `token` overrides the token
+ * that kvctl sends.
+ */
 export function askRights(reach: Reach, list = false, token = ''): Promise<JsonFields> {
   return askCluster(
     reach,
@@ -41,7 +44,7 @@ export function askRights(reach: Reach, list = false, token = ''): Promise<JsonF
 }
 
 /**
- * Gives the token `admin` another secret, through the data directory of a replica that runs on this machine.
+ * Resets the secret of the `admin` token through the data directory of a replica that runs on this machine.
  * @throws CliError usage, refused, unavailable
  */
 export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs: number): Promise<void> {
@@ -49,12 +52,12 @@ export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs
   try {
     const { uid, gid } = statSync(path.join(dataDirectory, 'identity.json'));
     writeFileSync(file, JSON.stringify({ id } satisfies OwnerRequest), { mode: 0o600 });
-    // kvd may run as another user than root.
+    // kvd may run as a user other than root.
     if (process.getuid?.() === 0) chownSync(file, uid, gid);
   } catch (error) {
     throw usage(`${dataDirectory} is not the data directory of a replica: ${reasonOf(error)}`);
   }
-  // kvd writes its answer into the file. Until it is whole, it has no fields.
+  // kvd writes its response into the file. An incomplete response parses as having no fields.
   const answer = (): Partial<OwnerAnswer> => fieldsIn(readFileSync(file, 'utf8'));
   await until(timeoutMs, () => answer().refused !== undefined);
   const reason = answer().refused;

@@ -1,6 +1,6 @@
 /**
- * The operations of scripts and of the shell. Each has one row, with its words and what it does, so a line means the same
- * in either. Never prints and never exits.
+ * The operations of scripts and of the shell. Each is defined by one row with its syntax and implementation, so a line
+ * means the same in both. Never prints and never exits.
  */
 import {
   type Bytes,
@@ -31,12 +31,12 @@ const SCAN_ENTRIES_MAX = 10_000;
 /** Matches TXN with JSON, which must keep its quotes and is not split into words. */
 const TXN_LINE = /^\s*txn\s+(\{.*)$/is;
 
-/** Words that are no operation. `message` says why. */
+/** A line that is not a valid operation. `message` gives the reason. */
 export class OperationError extends Error {
   override name = 'OperationError';
 }
 
-/** Reads a word of an operation. A word that was left out is empty. `isNone`: it is NONE, without quotes. */
+/** Parses one operand. An omitted operand is empty. `isNone` is true for an unquoted NONE. */
 type Operand<T> = (word: string, how: { op: string; encoding: Encoding; isNone: boolean }) => T;
 
 /** The typed text, or the bytes that it stands for with --hex or --base64. */
@@ -58,9 +58,9 @@ const transaction: Operand<TxnParts> = (word, { op, encoding }) => {
 
 /** The result of an operation. */
 interface Done {
-  /** The fields of its line, without line and ms. */
+  /** The fields of its JSON output, except line and ms. */
   readonly json: JsonFields;
-  /** For people. May be empty. */
+  /** The human-readable form. May be empty. */
   readonly text: string;
   /** What EXPECT or CAS found to be different, else empty. */
   readonly mismatch: string;
@@ -141,8 +141,8 @@ export const OPERATIONS = new Map<string, Operation>(
           .then(op.put(key, value))
           .commit(writing);
         if (swapped) return done({ swapped, revision }, `revision ${revision}`);
-        // Reads the value for the message. The transaction does not return it, because values may be larger than
-        // its result. By now it may have changed.
+        // Read the value for the message; it may have changed by now. The transaction does not return it, because a
+        // value may be larger than a transaction result allows.
         const found = await client.get(key, reading);
         const mismatch = `${typeof key === 'string' ? key : printable(key)} is not ${shown(old)} but ${shown(found?.value)}`;
         return done({ swapped, revision }, `not swapped: ${mismatch}`, mismatch);
@@ -231,7 +231,10 @@ export function parseLine(line: string, encoding: Encoding = 'text'): ScriptOper
   );
 }
 
-/** @param typed says which words were quoted @throws OperationError saying what is wrong */
+/**
+ * @param typed records which words were quoted
+ * @throws OperationError that describes the problem
+ */
 export function parseOperation(
   [name = '', ...given]: readonly string[],
   encoding: Encoding = 'text',
@@ -257,7 +260,7 @@ export function parseOperation(
   }
 }
 
-/** The fields that begin the line of an operation, whether it was done or failed. */
+/** The leading fields of an operation's JSON output, whether it succeeded or failed. */
 export function headOf({ op, key, prefix }: ScriptOperation): JsonFields {
   return {
     op,
@@ -280,12 +283,12 @@ export function operationText({ op, ...operands }: ScriptOperation): string {
 export class Executor {
   /** The value that the last GET found, or why there is none to compare. */
   lastGet: Uint8Array | null | string = 'there was no GET before it';
-  /** The options of the operation under way. */
+  /** The options of the operation in progress. */
   reading: { readonly signal?: AbortSignal } = {};
   /** WATCH has shown or skipped all revisions up to this one. */
   private watched: number | undefined;
 
-  /** `timeoutMs` is the time in which WATCH must have its events. */
+  /** `timeoutMs` is how long WATCH waits for its events. */
   constructor(
     readonly client: KvdClient,
     private readonly options: Pick<Context, 'timeoutMs' | 'note'>,
@@ -345,7 +348,7 @@ function shown(value: string | Uint8Array | null | undefined): string {
   return `'${printable(Buffer.from(value))}'`;
 }
 
-/** The time since `startMs`, in tenths of a ms. */
+/** The time since `startMs` in ms, rounded to one decimal. */
 export function since(startMs: number): number {
   return Math.round((performance.now() - startMs) * 10) / 10;
 }

@@ -1,6 +1,6 @@
 /**
- * Splits a line into words as a shell does: blanks, single and double quotes, $'…' with \n in it,
- * backslashes, # comments. Unlike in a shell, JSON keeps its quotes and blanks. Pure.
+ * Splits a line into words as a shell does, with whitespace, single and double quotes, $'…' with escapes such as \n,
+ * backslashes, and # comments. Unlike in a shell, JSON keeps its quotes and whitespace. Pure.
  */
 import { JsonError, JsonReader } from '@kvd/protocol';
 

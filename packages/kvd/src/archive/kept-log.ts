@@ -1,9 +1,10 @@
 /**
- * Keeps the log for an archive that is away, in files beside the log: that is read at every start, and has to stay small.
- * What is in them is chosen and never changes, so nothing that keeps data safe depends on them. They go when the archive
- * is back, and when room is short.
+ * The archive spool: retains log entries for an archiver that is offline. They go into separate files next to the log,
+ * because the log is read on every start and must stay small. The entries are chosen and immutable, so data safety does
+ * not depend on these files. They are deleted when the archiver is back, or when disk space runs low.
  *
- * Rule: while there are such files, the log is not cut above them (`logNeededFrom`). So there is no gap between the two.
+ * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
+ *   between the spool and the log.
  */
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
@@ -23,39 +24,39 @@ import { type Fields, readLog } from '../basics.js';
 import { type Clock, every, type Timer } from '../clock.js';
 import type { LogReaders } from './log-readers.js';
 
-/** The files never take more than they leave free, either. */
+/** The size limit of the spool. It also never uses more disk space than it leaves free. */
 const BYTES_MAX = 1024 * 1024 * 1024;
 const PART_BYTES = 4 * 1024 * 1024;
 const PAGE_BYTES = 256 * 1024;
-/** A reader that still lacks slots which were chosen this long ago is away, or too slow. */
+/** A reader that still lacks slots chosen this long ago is considered offline or too slow. */
 const BEHIND_MS = 45_000;
 /**
- * The same holds for a reader that lacks this many times the slots that the log keeps for other replicas. For
- * readers it keeps ten times as many.
+ * So is a reader that lags by this multiple of the slots that the log retains for other replicas. For readers, the log
+ * retains ten times that number of slots.
  */
 const BEHIND_TIMES = 5;
 const FREE_BYTES_MIN = 256 * 1024 * 1024;
 const TURN_MS = 1_000;
-/** Time until the next attempt, when there was no room, or the disk failed. */
+/** The delay before the next attempt after the disk was full or failed. */
 const PAUSE_MS = 60_000;
 
-/** The log of this replica, for those who copy it. */
+/** This replica's log, as seen by the code that copies it. */
 export interface OwnLog {
   readonly log: Pick<LogStore, 'read'>;
-  /** The slots that the log on disk holds, and knows to be chosen. */
+  /** The range of slots that the on-disk log holds and knows to be chosen. */
   readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
   readonly version: string;
 }
 
-/** The block that says whose log follows. */
+/** Encodes the header block that identifies the cluster and replica whose log follows. */
 export function originOf({ status, version }: OwnLog, firstSlot: Slot): Buffer {
   const { clusterId, id: replicaId } = status();
   return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
 }
 
 interface KeptLogPorts extends OwnLog {
-  /** A witness is at slot 0 for ever, and keeps nothing. */
+  /** A witness stays at slot 0 forever and spools nothing. */
   readonly state: Pick<KvState, 'durable'>;
   readonly readers: Pick<LogReaders, 'firstFrom'>;
   readonly snapshotSlots: number;
@@ -72,13 +73,13 @@ interface KeptPart extends PartName {
 export class KeptLog {
   readonly #ports: KeptLogPorts;
   readonly #folder: ArchiveFolder;
-  /** Ascending and without a gap. */
+  /** In ascending order, without gaps. */
   #parts: KeptPart[] = [];
-  /** What comes after them, in memory; null: nothing is kept. */
+  /** The next part, being built in memory. Null while the spool is inactive. */
   #next: PartBuilder | null = null;
-  /** The slot that goes into it next. */
+  /** The next slot to add to that part. */
   #nextSlot: Slot = 0;
-  /** How far the log was in the last BEHIND_MS. */
+  /** Samples of the log position over the last BEHIND_MS. */
   readonly #marks: { readonly slot: Slot; readonly atMs: number }[] = [];
   #notBeforeMs = 0;
   #timer: Timer | null = null;
@@ -90,18 +91,18 @@ export class KeptLog {
     this.#folder = new ArchiveFolder(path);
   }
 
-  /** The first slot in the files; Infinity: there are none. */
+  /** The first slot in the spool files, or Infinity if there are none. */
   get first(): Slot {
     return this.#parts[0]?.first ?? Number.POSITIVE_INFINITY;
   }
 
-  /** The first slot that the log must still have. */
+  /** The first slot that the log must retain. */
   get logNeededFrom(): Slot {
     if (this.#next === null) return this.#neededFrom;
     return this.#next.isEmpty ? this.#nextSlot : this.#next.first;
   }
 
-  /** The first slot that a reader still needs. One that needs what is gone takes a new base. */
+  /** The first slot that a reader still needs. A reader that needs slots that are gone takes a new base snapshot. */
   get #neededFrom(): Slot {
     const { readers, held } = this.#ports;
     return readers.firstFrom(Math.min(this.first, held().cutThrough + 1));
@@ -111,7 +112,7 @@ export class KeptLog {
     return this.first <= slot && slot <= (this.#parts.at(-1)?.last ?? 0);
   }
 
-  /** Yields what one of the files has from the slot on. */
+  /** Yields the items of the file that contains `slot`, starting at that slot. */
   async *read(slot: Slot): AsyncGenerator<ReadItem> {
     const part = this.#parts.find(({ first, last }) => first <= slot && slot <= last);
     if (part === undefined) return;
@@ -124,12 +125,12 @@ export class KeptLog {
         } else if ((item.type === 'entry' || item.type === 'state') && item.slot >= slot) yield read;
       }
     } catch (error) {
-      // Whoever wants it has to look elsewhere. A file that is gone was needed by nobody.
+      // The reader has to get these slots elsewhere. A file that was deleted was not needed by any reader.
       if (error instanceof ArchiveError) await this.#end(reasonOf(error));
     }
   }
 
-  /** Goes on with what an earlier process has kept, and looks every second what there is to do. */
+  /** Resumes the spool that an earlier process left, and then checks for work once a second. */
   async start(): Promise<void> {
     await this.#open();
     if (!this.#isStopped) this.#timer = every(this.#ports.clock, TURN_MS, () => (this.#work = this.#turn()));
@@ -149,7 +150,7 @@ export class KeptLog {
       for (const part of isOurs ? (await this.#folder.list()).parts : [])
         this.#parts.push({ ...part, bytes: await this.#folder.size(part.name) });
     } catch {
-      // There is none, or it cannot be read.
+      // There is no spool, or it cannot be read.
       this.#parts = [];
     }
     const next = (this.#parts.at(-1)?.last ?? 0) + 1;
@@ -202,21 +203,21 @@ export class KeptLog {
     await rm(this.#folder.path, { recursive: true, force: true }).catch(() => undefined);
   }
 
-  /** Copies what is new in the log. */
+  /** Copies new log entries to the spool. */
   async #gather(): Promise<void> {
     const { state, log, held, status, snapshotSlots } = this.#ports;
     const { slot, revision, stateHash } = state.durable;
     const through = Math.min(slot, held().chosenThrough);
     while (this.#next !== null && this.#nextSlot <= through && !this.#isStopped) {
       const entries = await readLog(log, this.#nextSlot, through, PAGE_BYTES).catch(() => []);
-      // The log has failed, or is being read again.
+      // The log has failed or is being reloaded.
       if (entries[0]?.slot !== this.#nextSlot) return;
       for (const entry of entries) {
         const item = { type: 'entry', ...entry } as const;
         this.#next.add({ item, bytes: encodeLogItem(item) });
       }
       this.#nextSlot += entries.length;
-      // A state that is not believed would look like damage.
+      // Record the state hash only when the replica is ready: an untrusted state would look like corruption.
       if (this.#nextSlot > slot && status().ready) {
         const item = { type: 'state', slot, revision, stateHash } as const;
         this.#next.add({ item, bytes: encodeLogItem(item) });
@@ -236,7 +237,7 @@ export class KeptLog {
     await this.#folder.remove(read.map(({ name }) => name));
   }
 
-  /** Notes the present end of the log, with the time. */
+  /** Records the current end of the log with a timestamp. */
   #mark(): void {
     const marks = this.#marks;
     const atMs = this.#ports.nowMs();

@@ -1,43 +1,43 @@
 /**
- * Who copies the log of the cluster, and how far each one certainly is. All replicas know it, because an archive that comes
- * back may ask any of them.
+ * Tracks the readers (archivers) that copy the cluster's log, and the position that each has certainly saved. All
+ * replicas share this information, because a returning archiver may connect to any of them.
  */
 import { readFileSync } from 'node:fs';
 import { rename, writeFile } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
 import { type Clock, every, type Timer } from '../clock.js';
 
-/** An archive that was away for longer takes a new base. */
+/** An archiver that was offline for longer than this takes a new base snapshot. */
 const AWAY_MS = 24 * 3_600_000;
-/** The ones that were heard of last. */
+/** Only this many of the most recently seen readers are tracked. */
 const READERS_MAX = 16;
 
-/** As replicas tell it each other, and as it is written down. */
+/** A reader's position, as exchanged between replicas and as stored on disk. */
 export interface ReaderReport {
   readonly name: string;
   /** The archive has everything before this slot. */
   readonly from: Slot;
-  /** When it was there last. */
+  /** The time since the reader was last seen. */
   readonly agoMs: number;
 }
 
 export class LogReaders {
   readonly #known = new Map<string, { readonly from: Slot; readonly atMs: number }>();
 
-  /** @param nowMs a clock that never goes back */
+  /** @param nowMs a monotonic clock */
   constructor(private readonly nowMs: () => number) {}
 
-  /** The first slot from this one on that one of them still needs; Infinity: there is none. */
+  /** The first slot at or after `slot` that some reader still needs, or Infinity if there is none. */
   firstFrom(slot: Slot): Slot {
     return Math.min(...this.report().flatMap(({ from }) => (from >= slot ? [from] : [])));
   }
 
-  /** The first slot that this one needs; Infinity: it was never here. */
+  /** The first slot that the named reader needs, or Infinity if the reader is unknown. */
   placeOf(name: string): Slot {
     return this.#known.get(name)?.from ?? Number.POSITIVE_INFINITY;
   }
 
-  /** A reader that is here has everything before the slot. */
+  /** Records that a connected reader has everything before the slot. */
   isAt(name: string, from: Slot): void {
     this.hear([{ name, from, agoMs: 0 }]);
   }
@@ -53,7 +53,7 @@ export class LogReaders {
     for (const { name, from, agoMs } of reports) {
       const atMs = nowMs - agoMs;
       if (atMs <= (this.#known.get(name)?.atMs ?? Number.NEGATIVE_INFINITY)) continue;
-      // Deleted first, so that the oldest news stay first.
+      // Delete first, so that the map stays ordered with the oldest reports first.
       this.#known.delete(name);
       this.#known.set(name, { from, atMs });
     }
@@ -69,8 +69,8 @@ interface Written {
 }
 
 /**
- * Remembers the readers over a restart: reads their file, and writes it from now on. What is in it may be old: then more
- * of the log is kept.
+ * Persists the readers across restarts: loads their file, and then keeps it up to date. The file may be stale, in which
+ * case more of the log is retained.
  */
 export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer {
   try {
@@ -78,7 +78,7 @@ export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer
     const sinceMs = Math.max(0, Date.now() - wallMs);
     known.hear(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
   } catch {
-    // There is none, or it is cut short: the other replicas tell.
+    // The file is missing or truncated. The other replicas will report the readers.
   }
   let written = '[]';
   return every(clock, WRITE_MS, async () => {
@@ -90,26 +90,27 @@ export function keepInFile(known: LogReaders, path: string, clock: Clock): Timer
       await rename(`${path}.new`, path);
       written = places;
     } catch {
-      // The disk is full, or worse. Others tell.
+      // The disk is full or has failed. The other replicas will report the readers.
     }
   });
 }
 
-// How much of what was sent to a reader of the log is certainly on its disk: what it got lately may be lost with it.
+// Estimates how much of the log sent to a reader is certainly on its disk. Recently received data may be lost if the
+// reader crashes.
 
-/** `kvctl archive run` writes what it got every few seconds. */
+/** `kvctl archive run` writes what it has received to disk every few seconds. */
 const UNSAVED_MS = 30_000;
 const STEP_MS = 1_000;
 
 export class ReaderPlace {
-  /** The slots that came next at these times, ascending. */
+  /** Samples of the next slot to send, with their times, in ascending order. */
   readonly #marks: { readonly next: Slot; readonly atMs: number }[];
 
   constructor(first: Slot, nowMs: number) {
     this.#marks = [{ next: first, atMs: nowMs }];
   }
 
-  /** Call it while the reader takes what is sent: where its disk is full, time alone saves nothing. */
+  /** Call this only while the reader is consuming the stream: if its disk is full, elapsed time alone saves nothing. */
   onTaken(next: Slot, nowMs: number): void {
     const marks = this.#marks;
     if (nowMs - (marks.at(-1)?.atMs ?? 0) >= STEP_MS) marks.push({ next, atMs: nowMs });

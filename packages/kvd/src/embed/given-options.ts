@@ -1,6 +1,6 @@
 /**
- * Reads the options of a replica inside a program. They are those of the option table, in camelCase. Lists may be
- * given as arrays, and `ID=HOST:PORT,…` as an object.
+ * Parses the options of an embedded replica. They are the options of the option table, in camelCase. Lists may be given
+ * as arrays, and `ID=HOST:PORT,…` as an object.
  */
 import { readFileSync } from 'node:fs';
 import { nearest } from '@kvd/protocol';
@@ -17,7 +17,10 @@ const BY_CAMEL_CASE: ReadonlyMap<string, OptionName> = new Map(
   OPTION_NAMES.map((name) => [inCamelCase(name), name]),
 );
 
-/** Waits for the disk of the data, if necessary. @throws StartError that names an option as the program does */
+/**
+ * Parses the options, first waiting for the data directory's disk if necessary.
+ * @throws StartError that names the option as the host program spells it
+ */
 export async function readGivenOptions(given: GivenOptions, patience: Patience = {}): Promise<KvdOptions> {
   const options = new Map<string, unknown>();
   for (const [camelCase, value] of Object.entries(given)) {
@@ -50,7 +53,7 @@ function unknownOption(name: string): StartError {
   return badUsage(`startReplica has no option '${name}'${hint}`);
 }
 
-/** Writes a list as text, as a flag has it. */
+/** Converts a list to the string form that the command-line flag takes. */
 function plain(name: OptionName, value: unknown): unknown {
   const { kind, allowed } = OPTION_TABLE[name];
   if (kind !== 'text' || !allowed.startsWith('a list') || typeof value !== 'object' || value === null)
@@ -62,9 +65,8 @@ function plain(name: OptionName, value: unknown): unknown {
 }
 
 /**
- * Adds options that follow from the given ones: the id from a used directory, and the address from `listen`.
- * Without `peers` and `join`, an empty directory founds a cluster of this replica alone. It has a port only
- * if it was given one.
+ * Adds derived options: the id from an existing data directory, and the advertised address from `listen`. Without
+ * `peers` and `join`, an empty directory bootstraps a single-replica cluster, which opens a port only if one was given.
  */
 function addWhatFollows(options: Map<string, unknown>): void {
   const data = options.get('data');
@@ -83,22 +85,22 @@ function addWhatFollows(options: Map<string, unknown>): void {
   options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
 }
 
-/** False for all other values. Whoever reads the option then says what is wrong. */
+/** Values of other types are reported later, by the option's parser. */
 function isTextOrAbsent(value: unknown): value is string | undefined {
   return value === undefined || typeof value === 'string';
 }
 
-/** Does the address mean all interfaces? */
+/** Whether the address means all interfaces. */
 function isForAll(listen: string): boolean {
   try {
     return isUnspecified(parseAddress(listen.replace(/:0$/, ':1')));
   } catch {
-    // Whoever reads the option says what is wrong with it.
+    // The option's parser reports the error.
     return false;
   }
 }
 
-/** Null: the directory is new, or cannot be read, which its opening will say. */
+/** Returns null if the directory is new or unreadable. The latter is reported when the directory is opened. */
 function identityIn(directory: string): { readonly replicaId?: number } | null {
   try {
     return JSON.parse(readFileSync(path.join(directory, 'identity.json'), 'utf8')) as { replicaId?: number };

@@ -1,6 +1,6 @@
 /**
- * Runs the replica of a program, in a process of its own. Its threads, its memory and its crashes are not those of the
- * program. It does what the program says by IPC, and ends when the program does, however that ends.
+ * The entry point of the child process that runs an embedded replica. Its threads, memory and crashes are isolated from
+ * the host program. It takes commands from the host over IPC, and exits when the host does, however the host ends.
  */
 import type { OnWait } from '@kvd/store';
 import { messageOf } from '../basics.js';
@@ -34,11 +34,11 @@ function failWith(error: unknown): Promise<never> {
   return fail(error instanceof StartError ? error.exitCode : EXIT.internal, reason);
 }
 
-/** Before the replica runs, nothing is lost by ending at once. */
+/** Until the replica is running, exiting immediately loses nothing. */
 function stop(): void {
   if (running === null) process.exit(EXIT.clean);
   setTimeout(() => process.exit(EXIT.clean), STOP_DEADLINE_MS);
-  // First, because the next start may be waiting for the directory, and uses the same folder for its pipe.
+  // Close the socket first: the next process may be waiting for the data directory, and uses the same socket directory.
   running.pipe.close();
   void running.daemon.stop();
 }
@@ -64,14 +64,15 @@ async function run(given: GivenOptions): Promise<never> {
   pipe.close();
   data?.remove();
   log.flush();
-  // Without a reason it counts as a crash, and the program starts it again.
+  // An exit without a reported reason counts as a crash, and the host program restarts the replica.
   if (exitCode !== EXIT.clean && !daemon.startsAgain) await fail(exitCode, daemon.failure);
   process.exit(exitCode);
 }
 
 growHeapFreely();
 process.stderr.on('error', () => undefined);
-// A terminal, systemd and nodemon send these to all processes of a program. The program decides when the replica ends.
+// Terminals, systemd and nodemon send these signals to all of a program's processes. Ignore them: the host program
+// decides when the replica stops.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGALRM', 'SIGUSR1', 'SIGUSR2'] as const)
   process.on(signal, () => undefined);
 process.on('disconnect', stop);

@@ -1,11 +1,11 @@
-/** What a program and the process of its replica tell each other. */
+/** The IPC messages between a host program and the process of its embedded replica. */
 
-/** The options as the program gave them, by their names in camelCase. */
+/** The options as the host program passed them, with camelCase names. */
 export type GivenOptions = Readonly<Record<string, unknown>>;
 
 export type ToReplica =
   | { readonly type: 'start'; readonly options: GivenOptions }
-  /** Is answered with the same number. */
+  /** The response carries the same number. */
   | { readonly type: 'status'; readonly number: number }
   | { readonly type: 'stop' };
 
@@ -13,13 +13,13 @@ export type FromReplica =
   | {
       readonly type: 'ready';
       readonly id: number;
-      /** HOST:PORT for others; null: it has no port. */
+      /** The advertised HOST:PORT, or null if the replica has no port. */
       readonly address: string | null;
       /** Path of the Unix socket or named pipe for clients. */
       readonly pipe: string;
     }
   | { readonly type: 'status'; readonly number: number; readonly status: Readonly<Record<string, unknown>> }
-  /** The start waits for the disk. */
+  /** Startup is waiting for the disk. */
   | { readonly type: 'waits'; readonly reason: string }
-  /** The replica ends, because it cannot start or go on. */
+  /** The replica is exiting because it cannot start or continue. */
   | { readonly type: 'failed'; readonly exitCode: number; readonly reason: string };

@@ -1,6 +1,6 @@
 /**
- * Lets the program of a replica connect to it, and nobody else: by a Unix socket in a folder that only this user can
- * enter. There may be any number of connections.
+ * The Unix socket through which the host program connects to its embedded replica. It is in a directory that only the
+ * current user can access, which keeps others out. There may be any number of connections.
  */
 import { mkdirSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
@@ -9,12 +9,9 @@ import { listen, messageOf } from '../basics.js';
 import type { UpgradeHandler } from '../http/http-server.js';
 import path from 'node:path';
 
-/** macOS has room for 103 bytes in the address of a socket, and Linux for 107. */
+/** A socket path is limited to 103 bytes on macOS and 107 on Linux. */
 const PATH_BYTES_MAX = 100;
-/**
- * How often the folder is touched. Programs that clean up temporary folders spare those that were changed
- * recently.
- */
+/** How often the directory is touched. Cleaners of temporary directories skip recently modified ones. */
 const TOUCH_MS = 6 * 3_600_000;
 
 export class ProgramPipe {
@@ -36,8 +33,8 @@ export class ProgramPipe {
   }
 
   /**
-   * `incarnation` names the folder, so that the next start removes what a killed process has left. It is in one of
-   * `folders`, the first with room for it.
+   * The socket directory is named after `incarnation`, so that the next start removes what a killed process left
+   * behind. It is created in the first usable parent: a temporary directory, or else one of `folders`.
    */
   static async open(
     incarnation: string,
@@ -53,7 +50,7 @@ export class ProgramPipe {
       try {
         if (Buffer.byteLength(pipe) > PATH_BYTES_MAX) throw new Error(`${pipe} is too long for a socket`);
         rmSync(folder, { recursive: true, force: true });
-        // This fails if another program made the folder first. So the folder is ours.
+        // This fails if another process created the directory first, so success means that we own it.
         mkdirSync(folder, { mode: 0o700 });
         await listen(server, { path: pipe });
         return new ProgramPipe(server, pipe, folder);
@@ -64,7 +61,10 @@ export class ProgramPipe {
     throw new Error(`there is no place for the pipe to the program: ${reasons.join('; ')}`);
   }
 
-  /** Takes no more connections. Those that are open stay. Only the first call counts: the next start uses the folder. */
+  /**
+   * Stops accepting connections; open ones stay open. Only the first call has an effect, because the next process
+   * reuses the directory.
+   */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;

@@ -1,12 +1,12 @@
 /**
- * Where clients reach the etcd API of each member. Replicas tell each other, so that a client that knows one of them
- * finds the others.
+ * The advertised etcd API address of each member. Replicas broadcast theirs to each other, so that a client that knows
+ * one member can discover the rest.
  */
 import type { ReplicaApi } from '@kvd/replica';
 
 const TOPIC = 'etcd';
 const TELL_MS = 2_000;
-/** Addresses of members that left are forgotten when there are more. */
+/** Limits the number of stored addresses, which include those of former members. Further ids are ignored. */
 const KNOWN_MAX = 256;
 
 export class EtcdAddresses {
@@ -23,7 +23,7 @@ export class EtcdAddresses {
     this.#known.set(replica.status().id, own);
   }
 
-  /** HOST:PORT; undefined: the member has none, or did not say it yet. */
+  /** Returns HOST:PORT, or undefined if the member has no etcd address or has not announced it yet. */
   of(member: number): string | undefined {
     return this.#known.get(member);
   }

@@ -1,4 +1,6 @@
-/** Opens the port of the etcd API (--etcd). Its package is loaded only then. */
+/**
+ * The etcd listener: serves the etcd API on its own port (--etcd). The etcd package is loaded only if it is enabled.
+ */
 import type { Caller, EtcdServer } from '@kvd/etcd';
 import { ADMIN, ANY_TOKEN, KvdError, OWN_TOKEN } from '@kvd/protocol';
 import type { ReplicaApi, Trace } from '@kvd/replica';
@@ -37,17 +39,17 @@ export interface EtcdMeans {
   readonly replica: ReplicaApi;
   readonly requesters: Requesters;
   readonly reads: ReadLog | null;
-  /** Null: without TLS. */
+  /** Null without TLS. */
   readonly certificates: Certificates | null;
   readonly trace: Trace;
   readonly dataDirectory: string;
-  /** Null: this replica is a witness, which has none. */
+  /** Null on a witness, which has no state. */
   readonly state: Pick<KvState, 'hashKeys' | 'keyChangesAt' | 'logins' | 'rights'> | null;
   readonly isDiskFull: () => boolean;
-  /** Returns the page /metrics. */
+  /** Renders the /metrics page. */
   readonly metrics: () => Promise<string>;
   readonly door: Door;
-  /** Decides which requests over HTTP/1.1 are taken. */
+  /** The origin check for HTTP/1.1 requests. */
   readonly admission: AdmissionRules;
   readonly connections: Connections;
 }
@@ -167,7 +169,7 @@ export class EtcdDoor {
     this.#fullDisks.onOwnerMessage(from, topic);
   }
 
-  /** Takes no more calls, and answers those that have arrived. */
+  /** Stops accepting calls, and finishes those already received. */
   retire(): void {
     this.#server.retire();
   }
@@ -205,7 +207,7 @@ function hashKeys(state: EtcdMeans['state'], query: KeysHashQuery): Promise<Keys
 function tlsOf(certificates: Certificates, trace: Trace): TlsPort {
   return new TlsPort({
     certificates,
-    // Clients that speak both, such as curl, want JSON. Clients of gRPC offer HTTP/2 alone.
+    // Clients that support both, such as curl, want JSON. gRPC clients offer only HTTP/2.
     protocols: ['http/1.1', 'h2'],
     handshakeMs: HANDSHAKE_MS,
     log: (level, event, fields) => trace.event(level, event, fields),

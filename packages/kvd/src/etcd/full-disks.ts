@@ -1,9 +1,12 @@
-/** Whose disk is full. Such a replica tells the others, so that clients hear of it wherever they ask. */
+/**
+ * Tracks which members have a full disk. Such a member broadcasts the fact, so that every member can report it to
+ * clients.
+ */
 import type { ReplicaApi } from '@kvd/replica';
 
 const TOPIC = 'disk-full';
 const TELL_MS = 2_000;
-/** After more lost messages in a row than this, the others believe that the disk has room again. */
+/** After more consecutive missed messages than this, the other members assume that the disk has free space again. */
 const LOST_MAX = 3;
 
 export class FullDisks {
@@ -11,7 +14,7 @@ export class FullDisks {
   readonly #isFull: () => boolean;
   readonly #tellMs: number;
   readonly #timer: NodeJS.Timeout;
-  /** When each of the others was heard last. */
+  /** When each other member last reported a full disk. */
   readonly #heardMs = new Map<number, number>();
 
   constructor(
@@ -26,7 +29,7 @@ export class FullDisks {
     this.#timer.unref();
   }
 
-  /** The members that have no room for their log. */
+  /** The members that have no disk space for their log. */
   members(): readonly number[] {
     const { id: own, members } = this.#replica.status();
     return members.flatMap(({ id }) => ((id === own ? this.#isFull() : this.#heardMs.has(id)) ? [id] : []));

@@ -1,6 +1,6 @@
 /**
- * Answers what operators and drills ask one replica: status, health, metrics, chaos. None of it goes through
- * the log.
+ * Per-replica endpoints for operators and drills: status, health checks, metrics and fault injection (chaos). None of
+ * them goes through the log.
  */
 import type { ReplicaStatus } from '@kvd/replica';
 import type { Repair } from '@kvd/store';
@@ -13,37 +13,39 @@ import { type Call, fitting } from './call.js';
 import { type Answer, errorAnswer, jsonAnswer, OK } from './respond.js';
 import * as v from 'valibot';
 
-/** What the daemon knows about itself. */
+/** The daemon's information about itself. */
 export interface DaemonFacts {
   readonly version: string;
   readonly uptimeMs: number;
   /** Why the process should be restarted, or empty. */
   readonly failure: string;
   readonly stopping: boolean;
-  /** Why strangers can use this replica, or empty. */
+  /** Why unauthenticated clients can use this replica, or an empty string. */
   readonly exposure: string;
   /**
-   * The free bytes on its disk, if the disk is so full that the replica has given up its reserve. Default,
-   * and null: it has not.
+   * The free disk space in bytes, if the disk is so full that the replica has released its reserve. Otherwise null (the
+   * default).
    */
   readonly roomLeftBytes?: number | null;
-  /** Numbers under which two processes run, on copies of one data directory. Default: none. */
+  /**
+   * Duplicate incarnations: replica ids under which two processes run on copies of one data directory. Default: none.
+   */
   readonly twins?: readonly TwinReport[];
-  /** What starts found damaged, and mended with the help of the others. Default: nothing. */
+  /** Corruption that was found at startup and repaired from other replicas. Default: none. */
   readonly repairs?: readonly Repair[];
-  /** The first slot that is kept for archives beside the log. Default, and Infinity: none is. */
+  /** The first slot in the archive spool, or Infinity (the default) if the spool is empty. */
   readonly logKeptFrom?: number;
-  /** By how much its clock is ahead of the others'. Default: 0. */
+  /** How far this replica's clock is ahead of the others. Default: 0. */
   readonly clockOffsetMs?: number;
-  /** The size of the state of another replica; 0: not known. */
+  /** The size of another replica's state, or 0 if unknown. */
   readonly stateBytesOf?: (id: number) => number;
-  /** May the console break this cluster? Default: no. */
+  /** Whether the console may inject faults into this cluster. Default: false. */
   readonly isLocal?: boolean;
-  /** The replica's facts about TLS. Absent or null: it runs without TLS. */
+  /** The replica's TLS status. Absent or null without TLS. */
   readonly tls?: TlsFacts | null;
 }
 
-/** Less is the ordinary drift of clocks. */
+/** A smaller offset is ordinary clock drift. */
 const CLOCK_OFFSET_MS = 1_000;
 
 const CHAOS_SETTINGS = v.strictObject({
@@ -55,7 +57,7 @@ const CHAOS_SETTINGS = v.strictObject({
   ),
 });
 
-/** `reachable` is for tools that ask many replicas and add lines for those that do not answer. */
+/** `reachable` is for tools that query many replicas and add rows for those that do not respond. */
 export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Fields {
   const {
     version,
@@ -91,14 +93,14 @@ export function statusJson(status: ReplicaStatus, facts: DaemonFacts): Fields {
   };
 }
 
-/** The status for a token that is no admin's. It must not learn the keys or the author of another client's command. */
+/** The status for a non-admin token, which must not learn the keys or the author of another client's command. */
 export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
   if (status.applyFailure === undefined) return status;
   const { details: _details, ...applyFailure } = status.applyFailure;
   return { ...status, applyFailure };
 }
 
-/** How far a copy of another replica's state is. `ofBytes` and `leftMs` are about right; null: not known. */
+/** The progress of a state transfer from another replica. `ofBytes` and `leftMs` are estimates, or null if unknown. */
 function progressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
   stateBytesOf: (id: number) => number,
@@ -110,8 +112,8 @@ function progressOf(
 }
 
 /**
- * The status for clients without a token, where rights are on. With `mayJoin` it has the addresses of the
- * members, which a new replica has to know.
+ * The status for clients without a token when authentication is enabled. With `mayJoin` it includes the members'
+ * addresses, which a joining replica needs.
  */
 export function littleStatus(status: ReplicaStatus, mayJoin: boolean): Answer {
   const { id, role, ready, leader, clusterId, members } = status;
@@ -133,15 +135,15 @@ export function metricsAnswer(body: string): Answer {
 }
 
 /**
- * Alive means that the process answers and its disk has not failed for good. Supervisors have no token, so where
- * rights are on they learn no reasons.
+ * The liveness check: the process responds and its disk has not failed permanently. Supervisors have no token, so the
+ * reason is withheld when authentication is enabled.
  */
 export function liveAnswer({ needsToken }: ReplicaStatus, { failure }: DaemonFacts): Answer {
   if (failure !== '') return errorAnswer('KVD_STORAGE', needsToken ? 'not alive' : failure);
   return OK;
 }
 
-/** Ready means that linearizable requests can be answered, here or by the leader, and that the replica keeps up. */
+/** The readiness check: linearizable requests can be served, here or by the leader, and the replica is caught up. */
 export function readyAnswer(status: ReplicaStatus, facts: DaemonFacts): Answer {
   if (facts.stopping) return errorAnswer('KVD_UNAVAILABLE', 'this replica is stopping');
   const { catchingUp } = status;
@@ -157,7 +159,7 @@ export function chaosAnswer(chaos: Chaos, status: ReplicaStatus): Answer {
   return jsonAnswer(200, { ...chaos.settings, down: status.down });
 }
 
-/** PUT /v1/chaos. Settings that are left out stay as they are. */
+/** PUT /v1/chaos. Omitted settings are left unchanged. */
 export async function setChaos(chaos: Chaos, call: Call): Promise<void> {
   const hint = ` (the settings are ${Object.keys(CHAOS_SETTINGS.entries).join(', ')})`;
   const settings = { ...chaos.settings, ...fitting(CHAOS_SETTINGS, await call.json(), hint) };

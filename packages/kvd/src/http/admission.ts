@@ -1,13 +1,13 @@
 /**
- * Decides which requests are taken, before any route sees them. A browser sends requests for every page that is
- * open in it, so any page could use each replica that its reader can reach. Headers that no page can forge tell
- * where a request comes from:
+ * The origin check, which runs before routing: CORS, and protection against CSRF and DNS rebinding. A browser sends
+ * requests on behalf of any open page, so any page could otherwise use every replica that its user can reach. Headers
+ * that a page cannot forge show where a request comes from:
  *
- * - `Origin` and `Sec-Fetch-Site` say which page sent it. Programs send neither.
- * - `Host` gives away a page whose own name was made to lead to 127.0.0.1 (DNS rebinding). The browser takes the
- *   replica for the server of that page, and may leave out the other two.
+ * - `Origin` and `Sec-Fetch-Site` identify the page that sent it. Non-browser clients send neither.
+ * - `Host` reveals a page whose own name was made to resolve to 127.0.0.1 (DNS rebinding). The browser treats the
+ *   replica as that page's server, and may omit the other two headers.
  *
- * admit() decides. admitRequest() does what it says.
+ * admit() makes the decision, and admitRequest() applies it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { isIPv4 } from 'node:net';
@@ -25,13 +25,13 @@ export interface AdmissionRules {
   /** The origins of --allow-origin, as originIn() returns them. */
   readonly origins: ReadonlySet<string>;
   /**
-   * Is this the origin of a page that a member serves? When that member dies, its page goes on with another one.
-   * Absent: there are no other members.
+   * Whether this is the origin of a page served by a member. If that member dies, its page fails over to another one.
+   * Absent if there are no other members.
    */
   readonly isOfMember?: (origin: string) => boolean;
 }
 
-/** What is known of a request before its route. A header that was not sent is undefined. */
+/** The properties of a request that the origin check uses. A header that was not sent is undefined. */
 export interface Visit {
   readonly method: string;
   readonly path: string;
@@ -40,36 +40,37 @@ export interface Visit {
   readonly origin: string | undefined;
   /** The header `Sec-Fetch-Site`. */
   readonly site: string | undefined;
-  /** The method that a preflight asks for. */
+  /** The method named in a CORS preflight request. */
   readonly wantedMethod: string | undefined;
 }
 
 export type Admission =
   | { readonly type: 'taken' }
-  /** From a page of --allow-origin, which may read the answer. */
+  /** From a page allowed by --allow-origin, which may read the response. */
   | { readonly type: 'shared'; readonly origin: string; readonly isOfMember: boolean }
-  /** Such a page asks whether it may send a request. */
+  /** A CORS preflight request from such a page. */
   | { readonly type: 'preflight'; readonly origin: string }
   | { readonly type: 'refused'; readonly message: string };
 
 /**
- * Programs may use any name for these over loopback. A tunnel that ends on this machine gives peers its own
- * name, and a supervisor would restart a replica whose health it cannot see. No page gets anything out of
- * them: browsers send `Origin` with every WebSocket, and health says nothing about the data.
+ * Non-browser clients may use any host name for these paths over loopback. A tunnel that ends on this machine makes
+ * peers use the tunnel's name, and a supervisor would restart a replica whose health check it cannot reach. A page
+ * gains nothing from them: browsers send `Origin` with every WebSocket, and health checks reveal nothing about the
+ * data.
  */
 const ANY_HOST = new Set(['/peer', '/livez', '/readyz']);
 
 /**
- * The console, which says nothing about the cluster. Other pages may link to it, as the consoles of the other
- * replicas do. What it asks for then comes from a page of this replica.
+ * The console page, which itself reveals nothing about the cluster. Other pages may link to it, as the consoles of
+ * other replicas do. The requests that it then makes come from this replica's own origin.
  */
 const CONSOLE = '/';
 
-/** The requests of pages that another server than the cluster has served. */
+/** The responses to third-party pages, that is, pages not served by the cluster. */
 const foreign = new WeakSet<ServerResponse>();
 
 const METHODS = 'GET, HEAD, PUT, POST, DELETE';
-/** The headers of answers that a page of another origin may read, besides those that every page may. */
+/** The response headers exposed to cross-origin pages, in addition to the CORS-safelisted ones. */
 const READABLE = [
   'Kvd-Revision',
   'Kvd-Create-Revision',
@@ -83,7 +84,7 @@ const READABLE = [
 ].join(', ');
 const PREFLIGHT_SECONDS = 600;
 
-/** @param members the addresses of all members, as they are now */
+/** @param members returns the current addresses of all members */
 export function admissionRules(
   { listen, allowHosts, allowOrigins }: Pick<KvdOptions, 'listen' | 'allowHosts' | 'allowOrigins'>,
   address: string,
@@ -97,7 +98,7 @@ export function admissionRules(
   return { hosts: new Set(hosts), origins: new Set(allowOrigins), isOfMember };
 }
 
-/** A page on the machine of its replica may have been opened as `localhost`. */
+/** A page on the same machine as its replica may have been opened as `localhost`. */
 function originsOf(scheme: string, address: string): readonly (string | null)[] {
   const { host, port } = parseAddress(address);
   const local = isLoopback(host) ? [`${scheme}://localhost:${port}`] : [];
@@ -123,10 +124,10 @@ export function admit(visit: Visit, rules: AdmissionRules): Admission {
   return { type: 'refused', message: whyForeignPage(origin) };
 }
 
-/** Returns why a request to this host is refused. Programs of HTTP/1.0 may name none; browsers always do. */
+/** Returns why a request for this host is rejected, or null. HTTP/1.0 clients may omit `Host`; browsers never do. */
 function whyForeignHost(host: string | undefined, { hosts }: AdmissionRules): string | null {
   if (host === undefined || host === '') return null;
-  // Most requests name an IPv4 address, and reading a URL takes longer.
+  // Fast path: most requests name an IPv4 address, and parsing a URL is slower.
   if (isIPv4(host.slice(0, host.indexOf(':')))) return null;
   const name = hostIn(host);
   if (name === null) return `${JSON.stringify(host)} is not a host`;
@@ -135,15 +136,15 @@ function whyForeignHost(host: string | undefined, { hosts }: AdmissionRules): st
   return `${name} is not a name of this replica: to use it, start kvd with --allow-host ${name}`;
 }
 
-/** Did this replica serve the page, or did a person type the address? */
+/** Whether this replica served the page, or the user typed the address. */
 function isOwnPage({ host = '', origin, site }: Visit): boolean {
-  // The browser has compared the two, so this holds behind a proxy that changes `Host`, too.
+  // The browser did the comparison, so this also holds behind a proxy that rewrites `Host`.
   if (site === 'same-origin') return true;
   if (site !== undefined && site !== 'none') return false;
   if (origin === undefined) return true;
   const page = originIn(origin);
   if (page === null || hostIn(host) === null) return false;
-  // A proxy may speak TLS with the browser, and not with this replica. So the scheme is that of the page.
+  // A proxy may terminate TLS in front of this replica, so use the scheme of the page.
   return page === originIn(`${page.slice(0, page.indexOf(':'))}://${host}`);
 }
 
@@ -155,8 +156,9 @@ function whyForeignPage(origin: string | undefined): string {
 }
 
 /**
- * Takes a request, and lets its page read the answer if it may. Returns false for a preflight, which is
- * answered. @throws KvdError KVD_FORBIDDEN
+ * Applies the origin check, and sets the CORS headers if the page may read the response. Returns false for a preflight
+ * request, which is answered here.
+ * @throws KvdError KVD_FORBIDDEN
  */
 export function admitRequest(
   request: IncomingMessage,
@@ -181,7 +183,7 @@ export function admitRequest(
     'Access-Control-Allow-Methods': METHODS,
     'Access-Control-Allow-Headers': headers['access-control-request-headers'] ?? '',
     'Access-Control-Max-Age': PREFLIGHT_SECONDS,
-    // Chromium asks this for pages of the internet that use a private address.
+    // Chromium requires this for public pages that access a private address.
     ...('access-control-request-private-network' in headers && {
       'Access-Control-Allow-Private-Network': 'true',
     }),
@@ -190,7 +192,7 @@ export function admitRequest(
   return false;
 }
 
-/** Does a page of --allow-origin ask, which no replica has served? */
+/** Whether the request comes from an --allow-origin page that no replica served. */
 export function isForForeignPage(response: ServerResponse): boolean {
   return foreign.has(response);
 }

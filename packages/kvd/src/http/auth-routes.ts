@@ -1,15 +1,19 @@
 /**
- * GET /v1/auth says whether rights are on and whose token the request has; with ?tokens=true, to an admin,
- * which tokens there are. POST /v1/auth changes them:
+ * Token management. GET /v1/auth reports whether authentication is enabled and which token the request carries. With
+ * ?tokens=true it lists all tokens, for admins only. POST /v1/auth makes changes:
  *
  *     {"enable": {"name": "admin", "id": "…"}}     {"disable": true}
  *     {"create": {"name": N, "id": "…", "admin": false, "read": [P, …], "write": [P, …], "ends": MS, "rate": N}}
  *     {"update": {"name": N, "admin": false, "read": [P, …], "write": [P, …]}}, with "ends" and "rate" if they change
- *     both with "ranges": [{"access": "read|write|write-only", "from": K, "to": K}, …] and "roles": [R, …],
- *     and with "maxKeys", "maxBytes" and "rateBytes". An update with limits and without any rights leaves the rights.
  *     {"rotate": {"name": N, "id": "…"}}           {"revoke": N}
  *
- * `id` is the first 16 bytes of the token's SHA-256 as hex. The token itself stays with who made it.
+ * "create" and "update" also accept "maxKeys", "maxBytes", "rateBytes", and:
+ *
+ *     "ranges": [{"access": "read|write|write-only", "from": K, "to": K}, …], "roles": [R, …]
+ *
+ * An update that has limits but no permission fields leaves the permissions unchanged.
+ *
+ * `id` is the first 16 bytes of the token's SHA-256, in hex. The token itself stays with the client that generated it.
  */
 import {
   type AuthReport,
@@ -56,7 +60,8 @@ export async function postAuth(
   const body = new JsonObject(await call.json(), 'request', '');
   const mutation = readOne(body);
   body.end('one of enable, disable, create, update, rotate, revoke');
-  // Where rights are on, the state refuses. A stranger must not make this replica connect to others.
+  // If authentication is already enabled, the state machine rejects the request. An unauthenticated client must not be
+  // able to make this replica connect to others.
   const open = mutation.type === 'auth-enable' && !needsToken ? await openMembers(members) : [];
   if (open.length > 0) throw bad(worthless(open));
   return send(mutation);
@@ -120,7 +125,7 @@ function readRights(fields: JsonObject): RightsUpdate {
   };
 }
 
-/** Absent if none is given, since older members do not know it. */
+/** Omitted if no quota is given, because older members do not support the field. */
 function readQuota(fields: JsonObject): { readonly quota?: QuotaUpdate } {
   const [maxKeys = null, maxBytes = null, rateBytes = null] = QUOTA_FIELDS.map((name) =>
     numberIn(fields, name),
@@ -132,7 +137,7 @@ function numberIn(fields: JsonObject, name: string): number | null {
   return fields.has(name) ? fields.wholeNumber(name) : null;
 }
 
-/** Absent if there are none, since older members do not know them. */
+/** Omitted if there are no ranges or roles, because older members do not support them. */
 function readMore(fields: JsonObject): { readonly more?: MoreRights } {
   const ranges = listIn(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
   const roles = listIn(fields, 'roles', asText);
@@ -150,7 +155,7 @@ function readRange(fields: JsonObject): RangeGrant {
   return { access, from, to };
 }
 
-/** A list that is not given is empty. */
+/** An omitted list is empty. */
 function listIn<T>(fields: JsonObject, name: string, read: (item: unknown, path: string) => T): T[] {
   return fields.has(name) ? readArray(fields.take(name), fields.at(name), read) : [];
 }
@@ -170,7 +175,7 @@ function readId(fields: JsonObject): TokenId {
 
 function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boolean): object {
   const who = name === '' ? {} : { name };
-  // Members of older releases do not tell what the token may do.
+  // Members running older releases do not report the token's permissions.
   const [own] = tokens;
   if (!list) return { enabled, ...who, ...(own && { ...rightsJson(own, roles), ...limitsJson(own) }) };
   return {
@@ -188,15 +193,15 @@ function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boo
   };
 }
 
-/** The limits that the token has, and what it uses. */
+/** The token's limits and its current usage. */
 function limitsJson({ rights: { rate }, quota, used }: ReportedToken): object {
   const limits = Object.entries({ rate, ...quota }).filter(([, limit]) => limit > 0);
   return { ...Object.fromEntries(limits), ...(used && { used }) };
 }
 
 /**
- * All that the token may do, also by its roles. `grants` has the rights by prefix, which every client knows; those of
- * another kind are in `ranges`.
+ * All permissions of the token, including those from its roles. `grants` holds the prefix permissions, which every
+ * client understands; all others are in `ranges`.
  */
 function rightsJson({ rights, more }: ReportedToken, roles: readonly Role[]): object {
   const ofRoles = roles.filter(({ name }) => more?.roles.includes(name)).flatMap(({ ranges }) => ranges);
@@ -217,7 +222,7 @@ function rightsJson({ rights, more }: ReportedToken, roles: readonly Role[]): ob
   };
 }
 
-/** The same right by prefix, if it is one. */
+/** Converts a range permission to the equivalent prefix permission, if there is one. */
 function asGrant({ access, from, to }: RangeGrant): readonly Grant[] {
   const isPrefix = access !== 'write-only' && Buffer.compare(prefixEnd(from), to) === 0;
   return isPrefix ? [{ access, prefix: from }] : [];

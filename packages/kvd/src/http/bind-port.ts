@@ -1,4 +1,4 @@
-/** Binds the port of a replica, and says why when that fails. */
+/** Binds a replica's port, retrying transient errors and reporting why binding failed. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Trace } from '@kvd/replica';
 import { badUsage, EXIT, StartError } from '../exit-codes.js';
@@ -6,16 +6,16 @@ import { formatAddress, type HostPort } from '../options/addresses.js';
 import type { HttpServer } from './http-server.js';
 
 const PAUSE_MS = 500;
-/** How long to wait for each of these errors to pass by itself. */
+/** How long to keep retrying after each of these transient errors. */
 const WAITS_MS: ReadonlyMap<string, number> = new Map([
   ['EAI_AGAIN', 30_000],
-  // The machine may get its address at any time.
+  // The address may be assigned to the machine at any time.
   ['EADDRNOTAVAIL', Number.POSITIVE_INFINITY],
 ]);
 
 /**
- * When the machine starts, its name service and its addresses may come up after this replica, so they are waited for.
- * @throws StartError when the address cannot be bound
+ * At boot, DNS and the machine's addresses may come up after this replica does, so this waits for them.
+ * @throws StartError if the address cannot be bound
  */
 export async function bindPort(
   server: Pick<HttpServer, 'listen'>,

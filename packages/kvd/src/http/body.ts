@@ -1,16 +1,16 @@
 /**
- * Reads the whole body of a request. The limit is checked before anything is kept.
+ * Reads the entire body of a request. The size limit is checked before anything is buffered.
  *
- * All large bodies that are not complete share a fixed amount of memory. Those for which there is no room wait, and are
- * not read meanwhile. How long a body may take is in HttpLimits (requestMs).
+ * All large bodies that are still being received share a fixed memory budget. Those that do not fit wait and are not
+ * read in the meantime (backpressure). The time limit for a body is in HttpLimits (requestMs).
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { KvdError, type TokenId } from '@kvd/protocol';
 import { MIB, Shares } from '../basics.js';
 import { tokenOf } from '../rights/identity.js';
 
-// Limits how much runs at the same time, with a reserve for tokens that have little inside. The others wait in the order
-// of their arrival.
+// A concurrency limiter (weighted semaphore) with a reserve for tokens that hold little of it. Other requests wait in
+// FIFO order.
 
 interface Waiting {
   readonly token: TokenId;
@@ -25,19 +25,22 @@ export class Gate {
   constructor(
     room: number,
     private readonly waitMs: number,
-    /** Is told to those who have waited in vain. */
+    /** The error message for waiters that time out. */
     private readonly whyNot: string,
   ) {
     this.#inside = new Shares(room);
   }
 
-  /** Waits for room. To be left with the function that it resolves with. @throws KvdError KVD_OVERLOADED */
+  /**
+   * Waits for capacity. Resolves with the function that releases it.
+   * @throws KvdError KVD_OVERLOADED
+   */
   async enter(token: TokenId, size = 1): Promise<() => void> {
     const inside = this.#inside;
     const giveBack = inside.hasRoom(token, size) ? inside.take(token, size) : await this.#wait(token, size);
     return () => {
       giveBack();
-      // Lets in those who have waited longest of all for whom there is room.
+      // Admit the waiters that now fit, oldest first.
       for (const next of this.#waiting) if (inside.hasRoom(next.token, next.size)) next.letIn();
     };
   }
@@ -61,10 +64,10 @@ export class Gate {
 
 const ROOM_BYTES = 256 * MIB;
 const WAIT_MS = 10_000;
-/** A body that has not grown beyond this needs no room. */
+/** A body up to this size does not count against the memory budget. */
 const SMALL_BYTES = 16 * 1024;
 
-/** For all ports of the process. */
+/** Shared by all ports of the process. */
 const LARGE_BODIES = new Gate(
   ROOM_BYTES,
   WAIT_MS,
@@ -73,8 +76,8 @@ const LARGE_BODIES = new Gate(
 
 /**
  * @param expectsContinue the client waits for "100 Continue" before it sends the body
- * @throws KvdError KVD_TOO_LARGE above `bytesMax`, KVD_CLOSED when the client is gone, KVD_OVERLOADED when there is no
- *   room for a large body
+ * @throws KvdError KVD_TOO_LARGE above `bytesMax`, KVD_CLOSED if the client has disconnected, KVD_OVERLOADED if a large
+ *   body does not fit in the memory budget
  */
 export function readBody(
   request: IncomingMessage,
@@ -84,7 +87,7 @@ export function readBody(
   largeBodies: Gate = LARGE_BODIES,
 ): Promise<Buffer> {
   return new Promise((resolve, reject) => {
-    // Not known for a body in chunks.
+    // Unknown for a chunked body.
     const declared = Number(request.headers['content-length'] ?? 0);
     let body = Buffer.allocUnsafe(Math.min(declared, SMALL_BYTES));
     let length = 0;
@@ -114,7 +117,7 @@ export function readBody(
     const onData = (chunk: Buffer): void => {
       const wanted = length + chunk.length;
       if (wanted > bytesMax) return tooLarge();
-      // Many small chunks would take more memory than their bytes, so they are copied.
+      // Copy into one buffer, because many small chunks would use more memory than their contents.
       if (wanted > body.length) {
         const grown = Buffer.allocUnsafe(declared || Math.min(bytesMax, 2 * wanted));
         body.copy(grown, 0, 0, length);
@@ -127,7 +130,7 @@ export function readBody(
     const onEnd = (): void =>
       settle(() => resolve(length === body.length ? body : Buffer.from(body.subarray(0, length))));
     if (declared > bytesMax) return tooLarge();
-    // The client may have gone while the request waited for its turn.
+    // The client may have disconnected while the request was queued.
     if (request.destroyed) return onGone();
     if (expectsContinue) response.writeContinue();
     request.on('data', onData).on('end', onEnd).on('close', onGone).on('error', onGone);

@@ -1,4 +1,4 @@
-/** A request as the routes get it: what the client has sent, and the replica that is asked in its name. */
+/** The request context passed to route handlers: what the client sent, and access to the replica on its behalf. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import {
@@ -23,7 +23,7 @@ const SMALL_BODY_BYTES_MAX = 64 * 1024;
 
 type Success = Exclude<Response, { type: 'error' }>;
 
-/** A read whose time is that of the call, and which is linearizable, unless it says otherwise. */
+/** A read request. By default it uses the call's timeout and is linearizable. */
 type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'> & Partial<R> : never;
 
 export class Call {
@@ -32,9 +32,9 @@ export class Call {
     readonly response: ServerResponse,
     /** The client sent "Expect: 100-continue". */
     readonly expectsContinue: boolean,
-    /** Asks with the token that came with the request. */
+    /** Sends requests to the replica with the token of this request. */
     readonly requester: Requester,
-    /** What the path says of one key or id, percent-encoded. */
+    /** The key or id from the path, still percent-encoded. */
     readonly rawKey: string,
     public rawQuery: string,
   ) {}
@@ -51,7 +51,7 @@ export class Call {
     return timeoutOf(this.request);
   }
 
-  /** @throws KvdError KVD_BAD_REQUEST: it has a parameter that is not known */
+  /** @throws KvdError KVD_BAD_REQUEST if the query has an unknown parameter */
   query(...known: readonly string[]): Query {
     return new Query(this.rawQuery, known);
   }
@@ -60,7 +60,7 @@ export class Call {
     return readBody(this.request, this.response, bytesMax, this.expectsContinue);
   }
 
-  /** @throws KvdError KVD_BAD_REQUEST when the body is not JSON; else as readBody */
+  /** @throws KvdError KVD_BAD_REQUEST if the body is not JSON; otherwise as readBody() */
   async json(bytesMax = SMALL_BODY_BYTES_MAX, parse = parseJson): Promise<unknown> {
     const body = await this.body(bytesMax);
     try {
@@ -75,7 +75,10 @@ export class Call {
     return new JsonObject(await this.json(), 'the body', '');
   }
 
-  /** Asks the replica. With `client` it gives up when that has hung up. @throws KvdError as mustBe() */
+  /**
+   * Sends a read to the replica. If `client` is given, the read is canceled when that socket closes.
+   * @throws KvdError as mustBe()
+   */
   async read<Type extends Success['type']>(
     type: Type,
     read: Read,
@@ -98,8 +101,8 @@ export function fitting<T>(schema: v.GenericSchema<unknown, T>, body: unknown, h
 }
 
 /**
- * Returns the response if it has this type. @throws KvdError when the read failed. Its outcome is never
- * unknown, because reads change nothing.
+ * Returns the response if it has the given type.
+ * @throws KvdError if the read failed. The outcome is never unknown, because reads change nothing.
  */
 export function mustBe<Type extends Success['type']>(
   response: Response,

@@ -1,6 +1,6 @@
 /**
- * GET /v1/history returns what was done to the keys of a range, by whom and why, as JSON lines in the order
- * of revisions, or the newest first. POST /v1/compact sets how much of that the cluster keeps.
+ * GET /v1/history returns the changes to the keys of a range, with their author and reason, as JSON lines in revision
+ * order or newest first. POST /v1/compact controls how much history the cluster retains.
  */
 import {
   type HistoryBackRequest,
@@ -20,7 +20,7 @@ import type { Answer } from './respond.js';
 
 interface Asked {
   readonly request: HistoryRequest | HistoryBackRequest;
-  /** The revisions that are wanted. */
+  /** The requested range of revisions. */
   readonly oldest: Revision;
   readonly newest: Revision;
 }
@@ -62,8 +62,8 @@ export async function history(call: Call): Promise<void> {
 }
 
 /**
- * A revision with many events may be on several pages. Then several lines have its number, because gathering
- * it could take any amount of memory. It counts once against the limit and comes whole.
+ * A revision with many events may span several pages. It is then sent as several lines with the same revision number,
+ * because merging them could use unbounded memory. It counts once against the limit and is always sent completely.
  */
 async function* linesOf(
   call: Call,
@@ -98,8 +98,8 @@ async function* linesOf(
 }
 
 /**
- * With {"revision":N} it deletes the history up to that revision now. With {"keepRevisions":N,"keepMs":M} it
- * sets what is kept from now on.
+ * With {"revision":N}, compacts the history up to that revision now. With {"keepRevisions":N,"keepMs":M}, sets the
+ * retention policy.
  */
 export async function postCompact(call: Call): Promise<Answer> {
   const mutate = readMutation(call);
@@ -116,13 +116,16 @@ export async function postCompact(call: Call): Promise<Answer> {
   return mutate({ type: 'set-retention', ...retention });
 }
 
-// Reads of the past may name a time instead of a revision: `at` for `revision`, and for the history `from_time` and
-// `to_time`. The answer has the time of the change that was found in `Kvd-Time`.
+// Point-in-time reads may give a time instead of a revision: `at` instead of `revision`, and `from_time` and `to_time`
+// for the history. The `Kvd-Time` response header has the time of the change that was found.
 
 const PARAMETER = /^(at|from_time|to_time)=(.*)$/;
 const REVISION_OF: Readonly<Record<string, string>> = { from_time: 'from_revision', to_time: 'to_revision' };
 
-/** Puts revisions in place of the times in the query. @throws KvdError as revisionAt() */
+/**
+ * Replaces the times in the query with revisions.
+ * @throws KvdError as revisionAt()
+ */
 export async function findRevisions(call: Call): Promise<void> {
   if (!/(^|&)(at|from_time|to_time)=/.test(call.rawQuery)) return;
   const parts: string[] = [];
@@ -131,7 +134,7 @@ export async function findRevisions(call: Call): Promise<void> {
     if (name === undefined) parts.push(part);
     else {
       const text = percentDecode(time).toString();
-      // The first revision from a time on comes after the last one before it.
+      // The first revision at or after a time is the successor of the last one before that time.
       const isFrom = name === 'from_time';
       const revision = await revisionAt(call, text, isFrom);
       parts.push(`${REVISION_OF[name] ?? 'revision'}=${revision + (isFrom ? 1 : 0)}`);
@@ -141,8 +144,8 @@ export async function findRevisions(call: Call): Promise<void> {
 }
 
 /**
- * The last revision up to a time, or with `isBefore` the last one before it.
- * @throws KvdError KVD_BAD_REQUEST: it is no time, or several revisions may be meant. KVD_COMPACTED
+ * Returns the last revision at or before a time, or with `isBefore` the last one strictly before it.
+ * @throws KvdError KVD_BAD_REQUEST if the time is invalid or could mean several revisions; KVD_COMPACTED
  */
 export async function revisionAt(call: Call, time: string, isBefore = false): Promise<Revision> {
   const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;

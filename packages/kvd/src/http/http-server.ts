@@ -1,6 +1,6 @@
 /**
- * Serves the one port of a replica with node:http. It limits everything that a client can hold on to, and
- * hands WebSocket upgrades at /peer and /client to their owners. http/router.ts has the routes.
+ * The HTTP server on a replica's single port, built on node:http. It limits every resource that a client can hold, and
+ * passes WebSocket upgrades at /peer and /client to their handlers. The routes are in http/router.ts.
  */
 import {
   createServer,
@@ -32,23 +32,26 @@ import { turnOfLongAnswers } from './turns.js';
 export interface HttpLimits {
   /** Open connections, WebSockets included. */
   readonly connections: number;
-  /** HTTP requests under way at the same time. Further ones get 429. */
+  /** Concurrent HTTP requests. Further ones get 429. */
   readonly requests: number;
-  /** Requests of one connection without an answer: clients may send many before they read. One more ends it. */
+  /**
+   * Pending requests on one connection, since clients may pipeline many before reading. Exceeding this closes the
+   * connection.
+   */
   readonly unansweredOfOne: number;
-  /** The same for all connections together. One more ends the connection that has most. */
+  /** Pending requests on all connections together. Exceeding this closes the connection that has the most. */
   readonly unanswered: number;
   /**
-   * Scans, searches, histories and restores under way at the same time. Each holds a page of some MB until it
-   * is read. Further ones wait, and then get 429.
+   * Concurrent scans, searches, history reads and restores. Each holds a page of several MB until the client has read
+   * it. Further ones wait, and get 429 if the wait times out.
    */
   readonly listings: number;
   readonly listingWaitMs: number;
-  /** Time from the first byte to the end of the headers. */
+  /** The time limit from the first byte to the end of the headers. */
   readonly headersMs: number;
-  /** Time from the first byte to the end of the body. */
+  /** The time limit from the first byte to the end of the body. */
   readonly requestMs: number;
-  /** Time for which a kept connection may have no request. */
+  /** The idle timeout of a keep-alive connection. */
   readonly idleMs: number;
   /** How often headersMs and requestMs are checked. */
   readonly checkMs: number;
@@ -72,24 +75,24 @@ const DROPS_PER_LINE = 1_000;
 /** A scan may have three keys, and the longest key has 12 KiB when it is percent-encoded. */
 const HEADER_BYTES_MAX = 48 * 1024;
 
-/** Paths for supervisors. They are answered however many requests there are. */
+/** Paths for supervisors, exempt from the limit on concurrent requests. */
 const ALWAYS = new Set(['/livez', '/readyz', '/metrics']);
-/** Paths for probes that have no certificate. Their answers say nothing about the data. */
+/** Paths for health probes, which have no client certificate. Their responses reveal nothing about the data. */
 const HEALTH = new Set(['/livez', '/readyz']);
-/** Paths whose answers have many entries. */
+/** Paths whose responses have many entries. */
 const LISTINGS = new Set(['/v1/kv', '/v1/history', '/v1/folders', '/v1/search']);
-/** Reads all entries of its range twice, though it is a POST. */
+/** Counts as a listing although it is a POST, because it reads all entries of its range twice. */
 const RESTORE = '/v1/restore';
 const NO_WEBSOCKET: Refusal = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSockets are served at /client'];
-/** Lines a second about what one token was refused. Each address without a valid token has one. */
+/** Log lines per second about one token's rejected requests. Each address without a valid token gets one per second. */
 const REFUSAL_LINES_MAX = 10;
 const LOGGED_URL_MAX = 200;
-/** Headers that offer another protocol. They are removed when the offer is ignored. */
+/** Headers that request a protocol upgrade. They are removed when the upgrade is ignored. */
 const OFFER = new Set(['connection', 'http2-settings', 'upgrade']);
 
 /**
- * Since version 25 Node.js itself reads the body of a request that offers another protocol, and
- * #withoutUpgrade cannot read it again. Such a request is not treated as an upgrade.
+ * Since version 25, Node.js consumes the body of an upgrade request itself, so #withoutUpgrade cannot read it again.
+ * Such a request is therefore not treated as an upgrade.
  */
 const READS_BODIES_OF_OFFERS = Number.parseInt(process.versions.node, 10) >= 25;
 
@@ -100,13 +103,13 @@ export interface HttpServerPorts {
   readonly targets: HttpTargets;
   /** The handlers by path: `/peer` and `/client`. */
   readonly upgrades: ReadonlyMap<string, UpgradeHandler>;
-  /** Decides which requests are taken. */
+  /** The rules of the origin check. */
   readonly admission: AdmissionRules;
-  /** Default: without TLS. */
+  /** Default: no TLS. */
   readonly certificates?: Certificates | null;
-  /** Decides which connections make room for others. Absent: none does. */
+  /** Decides which connections are evicted to make room for new ones. If absent, none is. */
   readonly connections?: Connections;
-  /** The name of a token, for the log. Absent: none is known here. */
+  /** Returns the name of a token, for the log. If absent, no names are logged. */
   readonly nameOf?: (token: TokenId) => string;
   readonly log: Trace['event'];
 }
@@ -115,13 +118,13 @@ export class HttpServer {
   readonly #server: Server;
   readonly #ports: HttpServerPorts;
   readonly #limits: HttpLimits;
-  /** Null: without TLS. */
+  /** Null without TLS. */
   readonly #tls: TlsPort | null;
-  /** The connections that speak HTTP, with their unanswered requests. */
+  /** The HTTP connections, with their pending requests. */
   readonly #sockets = new Map<Socket, Line>();
   readonly #listings: Gate;
   readonly #refusals: RefusalLog;
-  /** The requests under way of clients that may ask. */
+  /** The in-flight requests of authorized clients. */
   readonly #entered: Shares;
   #active = 0;
   #dropped = 0;
@@ -175,12 +178,12 @@ export class HttpServer {
     this.#tls?.renew(pems);
   }
 
-  /** The number of open connections without TLS, where both kinds are taken. */
+  /** The number of open connections without TLS, when both kinds are accepted. */
   get plainConnections(): number {
     return this.#tls?.plainConnections ?? 0;
   }
 
-  /** The number of HTTP requests under way. */
+  /** The number of HTTP requests in flight. */
   get activeRequests(): number {
     return this.#active;
   }
@@ -194,7 +197,7 @@ export class HttpServer {
     return { host: bound.address, port: bound.port };
   }
 
-  /** Accepts no more connections, and closes the present ones after their answers, or after `graceMs`. */
+  /** Stops accepting connections, and closes the open ones after their responses are sent, or after `graceMs`. */
   close(graceMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(() => {
@@ -223,9 +226,9 @@ export class HttpServer {
   }
 
   /**
-   * Handles bytes that are not HTTP, and headers that are too long or too slow. While an earlier request has
-   * no answer, it closes the connection without a word: the client would take the refusal for the answer to
-   * that request, which may be done.
+   * Handles malformed HTTP, and headers that are too long or too slow. If an earlier request is still pending, the
+   * connection is closed without a response: the client would mistake the error for the response to that request, which
+   * may have been executed.
    */
   #refuseBadHttp(error: NodeJS.ErrnoException, socket: Socket): void {
     if (error.code === 'ECONNRESET' || !socket.writable || this.#sockets.get(socket)?.owesAnswer) {
@@ -244,7 +247,7 @@ export class HttpServer {
   }
 
   async #handle(request: IncomingMessage, response: ServerResponse, expectsContinue: boolean): Promise<void> {
-    // The rest of the bytes that came before the connection was ended.
+    // A request that was still buffered when the connection was closed.
     if (request.socket.destroyed) return;
     const exchange = new Exchange(request, response);
     this.#active += 1;
@@ -266,7 +269,7 @@ export class HttpServer {
       const refusal = HEALTH.has(path) ? null : this.#tls?.whyRefused(request.socket);
       if (refusal) throw refusal;
       if (earlier.length > 0) await allOver(earlier);
-      // The client has gone while it waited.
+      // The client disconnected while the request was waiting.
       if (request.socket.destroyed) return;
       await route(this.#ports.targets, request, response, expectsContinue, (token) => {
         this.#ports.connections?.know(request.socket, token);
@@ -279,7 +282,10 @@ export class HttpServer {
     }
   }
 
-  /** Keeps the memory for unanswered requests bounded. Returns true if it has ended this connection. */
+  /**
+   * Bounds the memory used by pending requests by closing the connection with the most. Returns true if it closed this
+   * one.
+   */
   #cutLongest(socket: Socket): boolean {
     const { unansweredOfOne, unanswered } = this.#limits;
     const lengthOf = (one: Socket): number => this.#sockets.get(one)?.exchanges.size ?? 0;
@@ -287,7 +293,8 @@ export class HttpServer {
     if (lengthOf(socket) <= unansweredOfOne) {
       if (this.#active <= unanswered) return false;
       for (const one of this.#sockets.keys()) if (lengthOf(one) > lengthOf(longest)) longest = one;
-      // Connections with one request each are few enough. One that has ended makes room in a moment.
+      // Connections with one request each are already bounded in number. One that is already closed frees its requests
+      // shortly.
       if (lengthOf(longest) < 2 || longest.destroyed) return false;
     }
     const { remoteAddress = '' } = longest;
@@ -303,7 +310,8 @@ export class HttpServer {
   }
 
   /**
-   * Counts a request of a client that may ask. @throws KvdError KVD_OVERLOADED: the token has too many under way
+   * Counts a request of an authorized client against the concurrency limit.
+   * @throws KvdError KVD_OVERLOADED if the token has too many requests in flight
    */
   #enter(exchange: Exchange, token: TokenId): void {
     const entered = this.#entered;
@@ -330,7 +338,7 @@ export class HttpServer {
       void allOver([...(line?.exchanges ?? [])]).then(() => this.#withoutUpgrade(request, socket, head));
       return;
     }
-    // The client would take a refusal, or bytes of the other protocol, for the answer to an earlier change.
+    // The client would mistake a rejection, or bytes of the new protocol, for the response to an earlier write.
     if (line?.owesAnswer) {
       socket.destroy();
       return;
@@ -344,7 +352,7 @@ export class HttpServer {
       if (refusal !== null || handler === undefined) return refuse(socket, refusal ?? NO_WEBSOCKET);
       socket.off('error', onError);
       this.#sockets.delete(request.socket);
-      // Replicas are known by their hello.
+      // Peers authenticate with their hello message.
       if (path !== '/peer') this.#ports.connections?.know(request.socket, tokenOf(request));
       handler(request, socket, head);
     };
@@ -354,7 +362,7 @@ export class HttpServer {
     else void judged.then(finish);
   }
 
-  /** Asks whether the client has shown what it needs to connect. Null, now or as the result: it has. */
+  /** Checks the credentials of a connecting client. Null, returned directly or through the promise, means success. */
   #judgeClient(request: IncomingMessage): Promise<Refusal | null> | null {
     const judged = this.#ports.targets.door.refusalOf(ANY_TOKEN, tokenOf(request));
     if (judged === null) return null;
@@ -365,7 +373,7 @@ export class HttpServer {
     });
   }
 
-  /** `isKnown`: the token is valid, but has no right to this. */
+  /** `isKnown` means that the token is valid but lacks permission. */
   #logRefusal(request: IncomingMessage, reason: string, isKnown = false): void {
     const { method, socket } = request;
     const url = (request.url ?? '').slice(0, LOGGED_URL_MAX);
@@ -383,12 +391,12 @@ export class HttpServer {
   #whyNoWebSocket(request: IncomingMessage, path: string): Refusal | null {
     const foreign = whyNoWebSocket(request, path, this.#ports.admission);
     if (foreign !== null) return [403, `Forbidden: ${foreign}`, 'KVD_FORBIDDEN', foreign];
-    // Peers are judged by their hello.
+    // Peers are authenticated by their hello message.
     const unproven = path === '/peer' ? null : this.#tls?.whyRefused(request.socket);
     return unproven ? [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', unproven.message] : null;
   }
 
-  /** Reads a request again without its offer of another protocol, once the earlier ones are answered. */
+  /** Parses a request again without its upgrade headers, once the earlier requests have been answered. */
   #withoutUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     if (socket.destroyed) return;
     const lines = [`${request.method} ${request.url} HTTP/${request.httpVersion}`];
@@ -404,14 +412,14 @@ export class HttpServer {
 }
 
 /**
- * True for an offer of WebSocket. All other offers are ignored, as that of HTTP/2, which some clients make
- * with every request. (RFC 9110, 7.8)
+ * True for a WebSocket upgrade. All other upgrades are ignored, such as the HTTP/2 upgrade that some clients offer with
+ * every request. (RFC 9110, 7.8)
  */
 function offersWebSocket({ headers }: IncomingMessage): boolean {
   return headers.upgrade?.toLowerCase() === 'websocket';
 }
 
-/** Has the answer many entries, and an end? */
+/** Whether the response is a finite list of many entries. */
 function isListing(path: string, { url = '' }: IncomingMessage): boolean {
   return LISTINGS.has(path) || (path.startsWith('/v1/journals/') && !/[?&]follow\b(?!=false)/.test(url));
 }

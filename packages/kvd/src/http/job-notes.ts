@@ -1,4 +1,4 @@
-/** Stores the progress and the steps of a job that a worker has taken over HTTP (JOBS.md, "Keys"). */
+/** Stores the progress and the step results of a job that a worker has claimed over HTTP (JOBS.md, "Keys"). */
 import {
   type Compare,
   JOB_STEPS_MAX,
@@ -18,7 +18,7 @@ import { firstPage, followPages, scanOf } from './scan-routes.js';
 
 const membersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Buffer.from(value).toString());
 
-/** The results of the job's steps by their names, as JSON. */
+/** The results of the job's steps as JSON, by step name. */
 export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<string, string>> {
   const notes = membersOf(job.notes);
   const steps = jsonMembers(notes.get('steps') ?? '');
@@ -38,7 +38,7 @@ export function storeProgress(queue: QueueCall, job: StoredJob, progress: string
   return changeNotes(queue, job, (notes) => notes.set('progress', progress));
 }
 
-/** The first result of a step stays. */
+/** Stores the result of a step. The first stored result wins. */
 export async function storeStep(
   queue: QueueCall,
   job: StoredJob,
@@ -67,7 +67,7 @@ async function hasStepKeys({ call }: QueueCall): Promise<boolean> {
   }
 }
 
-/** Reads the key itself, because the notes of a job also contain the steps that have keys of their own. */
+/** Reads the notes key itself, because `job.notes` also contains the steps that are stored under their own keys. */
 async function changeNotes(
   queue: QueueCall,
   job: StoredJob,
@@ -80,7 +80,9 @@ async function changeNotes(
   return putUnlessChanged(queue, job, key, joinJsonMembers(notes), entry?.modRevision ?? 0);
 }
 
-/** What another request has written to the key since `modRevision` is not overwritten. 0: the key was absent. */
+/**
+ * Compare-and-swap: does not overwrite what another request has written since `modRevision` (0: the key was absent).
+ */
 async function putUnlessChanged(
   queue: QueueCall,
   { id, claim }: StoredJob,

@@ -1,6 +1,6 @@
 /**
- * Serves /v1/journals: POST /v1/journals/NAME adds an entry, GET /v1/journals/NAME returns entries as JSON lines, and
- * with `follow` new ones as they come. GET /v1/journals lists all journals.
+ * Serves /v1/journals. POST /v1/journals/NAME appends an entry. GET /v1/journals/NAME returns entries as JSON lines,
+ * and with `follow` streams new ones as they are appended. GET /v1/journals lists all journals.
  */
 import {
   checkJournalName,
@@ -23,7 +23,7 @@ import { type Answer, jsonAnswer } from './respond.js';
 import type { WatchStreams } from './watch-routes.js';
 
 const PAGE_ENTRIES = 512;
-/** A page of a reader that waits for new entries may take so long. */
+/** The timeout of a page read for a client that follows the journal. */
 const FOLLOWING_MS = 60_000;
 
 interface Asked {
@@ -60,7 +60,7 @@ export async function readEntries(call: Call, watches: WatchStreams): Promise<vo
     limit: Math.min(limit || PAGE_ENTRIES, PAGE_ENTRIES),
   };
   const asked = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
-  // HTTP/1.0 has no answers without an end.
+  // HTTP/1.0 does not support streaming responses.
   if (asked.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
     throw bad('follow needs GET and HTTP/1.1');
   if (asked.follow) watches.enter(call);
@@ -69,7 +69,7 @@ export async function readEntries(call: Call, watches: WatchStreams): Promise<vo
   await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
 }
 
-/** As readJournal() of the client: read-journal.ts says why nothing is missed, and nothing comes twice. */
+/** Works like the client's readJournal(). read-journal.ts explains why no entry is missed or duplicated. */
 async function* pagesOf(
   watches: WatchStreams,
   call: Call,
@@ -88,7 +88,7 @@ async function* pagesOf(
     if (!page.more) {
       if (!follow) return;
       from = Math.max(from, page.last + 1);
-      // A client that waits wants to know that it may.
+      // Send the headers now, so that a waiting client knows that its request was accepted.
       response.flushHeaders();
       const range = {
         from: Buffer.from(prefix + journalDigits(from)),
@@ -106,7 +106,7 @@ async function* pagesOf(
   }
 }
 
-/** Without `follow`, what comes after the first page was read is left out, or the answer might never end. */
+/** Without `follow`, entries appended after the first page was read are omitted, or the response might never end. */
 async function* linesOf(
   pages: AsyncIterable<JournalPage>,
   { limit, follow, details }: Asked,
@@ -121,7 +121,7 @@ async function* linesOf(
   }
 }
 
-/** GET /v1/journals: a line for each journal. */
+/** GET /v1/journals: one line per journal. */
 export async function listJournals(call: Call): Promise<void> {
   const consistency = call.query('consistency').consistency();
   const read = (after: string): Promise<JournalsPage> =>

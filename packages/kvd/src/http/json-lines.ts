@@ -1,6 +1,6 @@
 /**
- * Sends answers of many JSON lines, of any length and no faster than the client reads. When something fails
- * in the middle, the connection breaks off, so that the answer does not look complete.
+ * Streams responses of any length as JSON lines (NDJSON), with backpressure. If something fails midway, the connection
+ * is aborted so that the response does not look complete.
  */
 import type { ServerResponse } from 'node:http';
 import type { Revision } from '@kvd/protocol';
@@ -11,19 +11,18 @@ import { turnOfLongAnswers } from './turns.js';
 const WRITE_BYTES = 64 * 1024;
 const LINE_END = 0x0a;
 
-/** The most bytes of an answer to an HTTP/1.0 client that are kept in memory. A longer answer is made twice. */
+/** The most that is buffered of a response to an HTTP/1.0 client. A longer response is generated twice. */
 const KEPT_BYTES = 1024 * 1024;
 
 /**
- * Returns pages of lines, each time from the beginning. If it is called again later, there may be more lines at
- * the end.
+ * Returns pages of lines, starting from the beginning on each call. A later call may yield additional lines at the end.
  */
 export type Lines = () => Pages;
 /** A line is an object, or its JSON. */
 type Line = object | string;
 type Pages = AsyncIterable<Iterable<Line>> | Iterable<Iterable<Line>>;
 
-/** Sends the lines, which are as of `revision`. The status is 200, so everything must have been checked before. */
+/** Sends the lines, which reflect `revision`. The status is always 200, so all validation must be done beforehand. */
 export async function sendJsonLines(
   { request, response }: Call,
   revision: Revision | null,
@@ -49,8 +48,8 @@ export async function sendJsonLines(
 }
 
 /**
- * Answers an HTTP/1.0 client, as nginx is by default. Such a client takes an answer without a length for
- * complete when the connection ends, even when it broke off. So the length is measured first.
+ * Responds to an HTTP/1.0 client, which nginx is by default. Such a client treats a response without a length as
+ * complete when the connection closes, even if it was aborted. So the length is computed first.
  */
 async function sendMeasured(
   response: ServerResponse,
@@ -69,7 +68,7 @@ async function sendMeasured(
   response.writeHead(200, { ...headers, 'Content-Length': left });
   for await (const piece of left <= KEPT_BYTES ? kept : piecesOf(lines())) {
     const part = piece.subarray(0, left);
-    // Some of the measured lines were compacted meanwhile.
+    // Some of the lines that were measured have since been compacted.
     if (part.at(-1) !== LINE_END) break;
     left -= part.length;
     await writePiece(response, part);
@@ -94,15 +93,15 @@ async function* piecesOf(pages: Pages): AsyncGenerator<Buffer> {
   }
 }
 
-/** Writes a piece of a long answer, and waits for its next turn. */
+/** Writes one chunk of a streaming response, and then yields to the other streams. */
 export async function writePiece(response: ServerResponse, piece: Buffer): Promise<void> {
   if (!response.write(piece)) await drained(response);
   await turnOfLongAnswers();
 }
 
 /**
- * Waits until the client has read what waits, or is gone. A client that reads nothing for too long loses its
- * connection.
+ * Waits until the client has read the buffered data or has disconnected. A client that reads nothing for too long is
+ * disconnected.
  */
 export function drained(response: ServerResponse): Promise<void> {
   return new Promise((resolve) => {

@@ -68,8 +68,8 @@ export async function deleteKey(call: Call): Promise<Answer> {
 }
 
 /**
- * DELETE /v1/kv?prefix=P[&limit=N]. With a limit it deletes the first N keys, and `more` says whether there
- * are others.
+ * DELETE /v1/kv?prefix=P[&limit=N]. With a limit, only the first N keys are deleted, and `more` indicates whether
+ * others remain.
  */
 export async function deletePrefix(call: Call): Promise<Answer> {
   const query = call.query('prefix', 'limit');
@@ -87,7 +87,7 @@ export async function deletePrefix(call: Call): Promise<Answer> {
       : answer;
   }
   if (idempotencyKeyOf(call.request) !== undefined) {
-    // A repeated request would delete the next keys.
+    // A retry would delete the next batch of keys.
     throw bad('a DELETE with a limit takes no Idempotency-Key: send it again until "more" is false');
   }
   const { next } = await call.read(
@@ -130,7 +130,7 @@ function entryAnswer(entry: Entry): Answer {
   };
 }
 
-/** The revision that the key must have. 0: it must be absent. Null: there is no condition. */
+/** Returns the mod revision that the key must have, 0 if it must be absent, or null if there is no condition. */
 function readCondition(query: Query): Revision | null {
   const revision = query.wholeNumber('if_revision', 0);
   if (!query.flag('if_absent')) return revision ?? null;
@@ -157,10 +157,10 @@ function tellConditional(
   return errorAnswer('KVD_CONDITION_FALSE', why);
 }
 
-// POST /v1/txn runs a transaction written in JSON. POST /v1/outcome tells what became of a request.
-// docs/TRANSACTIONS.md and docs/ERRORS.md describe them.
+// POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports the outcome of an earlier request. See
+// docs/TRANSACTIONS.md and docs/ERRORS.md.
 
-/** JSON is longer than the request that it becomes, which has its own limit. */
+/** The JSON is larger than the encoded request, which has its own limit. */
 const TXN_BODY_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
 export async function postTxn(call: Call): Promise<Answer> {

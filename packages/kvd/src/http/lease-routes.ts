@@ -24,7 +24,7 @@ export async function grantLease(call: Call): Promise<Answer> {
   return mutate({ type: 'lease-grant', ttlMs, ...(id !== undefined && { id }) });
 }
 
-/** Up to 2^53 - 1, because that is how HTTP knows it from then on. */
+/** The id is limited to 2^53 - 1, because the HTTP API identifies the lease by that number from then on. */
 function readLeaseId(fields: JsonObject): bigint {
   const given = fields.take('lease');
   const lease = typeof given === 'string' ? parseLease(given) : null;
@@ -32,7 +32,7 @@ function readLeaseId(fields: JsonObject): bigint {
   return BigInt(lease);
 }
 
-/** GET /v1/leases: a line for each lease, without its keys. */
+/** GET /v1/leases: one line per lease, without its keys. */
 export async function listLeases(call: Call): Promise<void> {
   const first = await readLeases(call, 0, 0);
   async function* lines(): AsyncGenerator<readonly object[]> {
@@ -44,8 +44,8 @@ export async function listLeases(call: Call): Promise<void> {
     }
   }
   if (call.request.httpVersionMinor > 0) return sendJsonLines(call, first.revision, lines);
-  // An HTTP/1.0 client needs the whole answer's length first. The lines are kept meanwhile: made again, they
-  // would show less time left.
+  // An HTTP/1.0 client needs the response length first. The lines are buffered, because generating them again would
+  // show smaller remaining TTLs.
   const pages: (readonly object[])[] = [];
   for await (const page of lines()) pages.push(page);
   return sendJsonLines(call, first.revision, () => pages);
@@ -63,7 +63,7 @@ export async function showLease(call: Call): Promise<Answer> {
   return jsonAnswer(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
 }
 
-/** DELETE /v1/leases/ID: ends the lease and deletes its keys. */
+/** DELETE /v1/leases/ID: revokes the lease and deletes its keys. */
 export function revokeLease(call: Call): Promise<Answer> {
   const lease = leaseOf(call.rawKey);
   return readMutation(call)({ type: 'lease-revoke', lease });

@@ -1,9 +1,9 @@
-/** Orders the requests of one connection, and ends them when it is gone. */
+/** HTTP pipelining: orders the requests of one connection, and aborts them when it closes. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
 const READS = new Set(['GET', 'HEAD', 'OPTIONS']);
 
-/** A request, until its answer is sent or its connection is gone. */
+/** A request, from its arrival until its response is sent or its connection closes. */
 export class Exchange {
   readonly #onEnd: (() => void)[] = [];
   #isOver = false;
@@ -17,7 +17,7 @@ export class Exchange {
     return READS.has(this.request.method ?? '');
   }
 
-  /** Calls `task` when the exchange is over, or at once if it is. */
+  /** Calls `task` when the exchange finishes, or immediately if it already has. */
   whenOver(task: () => void): void {
     if (this.#isOver) task();
     else this.#onEnd.push(task);
@@ -30,16 +30,16 @@ export class Exchange {
   }
 }
 
-/** The unanswered requests of a connection. */
+/** The pending requests of a connection. */
 export class Line {
   readonly exchanges = new Set<Exchange>();
-  /** The next request waits for the last change and for the reads after it. */
+  /** The next request waits for the last write and, if it is a write itself, for the reads after it. */
   #lastChange: Exchange | null = null;
   #readsSince = new Set<Exchange>();
 
   /**
-   * Adds a request and returns those that it must wait for. Pipelined requests are done in order, unless they
-   * only read. (RFC 9112, 9.3.2)
+   * Adds a request and returns those that it must wait for. Pipelined requests are executed in order, except that reads
+   * may run concurrently. (RFC 9112, 9.3.2)
    */
   join(exchange: Exchange): readonly Exchange[] {
     const change = this.#lastChange === null ? [] : [this.#lastChange];
@@ -61,15 +61,15 @@ export class Line {
     if (this.#lastChange === exchange) this.#lastChange = null;
   }
 
-  /** True when a complete request is not answered yet. */
+  /** True if a fully received request has no response yet. */
   get owesAnswer(): boolean {
     for (const { request } of this.exchanges) if (request.complete) return true;
     return false;
   }
 
   /**
-   * Ends all requests, because the connection is gone. Node closes only the answer whose turn it is, and
-   * forgets the others.
+   * Aborts all requests, because the connection has closed. Node closes only the response that it is currently sending,
+   * and drops the queued ones silently.
    */
   end(): void {
     for (const { response } of this.exchanges) {
@@ -80,7 +80,7 @@ export class Line {
   }
 }
 
-/** Resolves when all exchanges are over. */
+/** Resolves when all the exchanges have finished. */
 export function allOver(exchanges: readonly Exchange[]): Promise<unknown> {
   return Promise.all(exchanges.map((each) => new Promise<void>((resolve) => each.whenOver(resolve))));
 }

@@ -1,6 +1,6 @@
 /**
- * GET /v1/live shows the replicas at work, as server-sent events, until the client ends it (LIVE.md). The
- * events are for eyes: a client that reads too slowly misses some, and is told how many.
+ * GET /v1/live streams the replicas' activity as server-sent events until the client disconnects (LIVE.md). The events
+ * are for display only: a client that reads too slowly misses some, and receives the number that were dropped.
  */
 import type { ServerResponse } from 'node:http';
 import { KvdError, type Refusal, type TokenId } from '@kvd/protocol';
@@ -9,22 +9,22 @@ import type { Call } from './call.js';
 import { EVENT_STREAM_HEADERS } from './respond.js';
 
 const STREAMS_MAX = 16;
-/** The most bytes that wait for one client. A replica tells a few hundred KB a second at most. */
+/** The most bytes buffered for one client. A replica emits at most a few hundred KB per second. */
 const WAITING_BYTES_MAX = 1024 * 1024;
-/** A client that has read nothing for this long is gone. */
+/** A client that has read nothing for this long is disconnected. */
 const STALLED_MS = 30_000;
-/** Time between two checks of the token, which may be revoked while its client watches. */
+/** How often the token is checked again, since it may be revoked while the stream is open. */
 const JUDGE_MS = 5_000;
 
 export class LiveStreams {
   constructor(
     private readonly hub: LiveHub,
     private readonly replicaId: number,
-    /** Why the token may not watch any more; null: it may. */
+    /** Returns why the token is no longer authorized to watch, or null if it is. */
     private readonly refusalOf: (token: TokenId) => Refusal | null | Promise<Refusal | null>,
   ) {}
 
-  /** Answers until either end closes the stream. The caller has checked the rights. */
+  /** Streams events until either side closes the stream. The caller has checked the permissions. */
   serve({ response, token }: Call): void {
     if (this.hub.watchers >= STREAMS_MAX)
       throw new KvdError('KVD_OVERLOADED', `more than ${STREAMS_MAX} watch this replica at work`);

@@ -1,6 +1,7 @@
 /**
- * /v1/local breaks and mends a cluster on this machine, for people who want to see what happens (LIVE.md).
- * Only replicas that `kvctl cluster` or `npm start` runs have it, and only while nobody else can reach them.
+ * /v1/local injects faults into a cluster on this machine and heals them, for users who want to see what happens
+ * (LIVE.md). It exists only on replicas run by `kvctl cluster` or `npm start`, and only while no other machine can
+ * reach them.
  */
 import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
@@ -18,16 +19,16 @@ import { type Answer, COMMON_HEADERS, jsonAnswer, OK } from './respond.js';
 import * as v from 'valibot';
 
 const SLOW_MS_MAX = 60_000;
-/** For how long a drill inflicts its faults. */
+/** How long a drill injects its faults by default. */
 const DRILL_S = 10;
 const DRILL_S_MAX = 600;
-/** Drills take so much of a machine that two would judge each other. */
+/** A drill loads the machine so heavily that two at once would distort each other's results. */
 const DRILLS_MAX = 1;
 
 const replica = integerIn(1);
 const role = v.picklist(PAXOS_ROLES);
 const slowMs = integerIn(0, SLOW_MS_MAX);
-/** Cuts mend by themselves after this time, unless another one is asked for. */
+/** Network partitions heal automatically after this time, unless the request specifies another. */
 const CUT_S = 30;
 const CUT_S_MAX = 300;
 const seconds = integerIn(1, CUT_S_MAX);
@@ -49,23 +50,23 @@ const DRILL = v.strictObject({
   drill: v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9-]*$/)),
   seconds: v.optional(integerIn(1, DRILL_S_MAX), DRILL_S),
 });
-/** Faults that are left out stay as they are. */
+/** Omitted faults are left unchanged. */
 const FAULTS = v.partial(
   v.strictObject({
-    /** True: there are no connections to other replicas. Clients still reach this one. */
+    /** If true, the replica is isolated from the other replicas. Clients can still reach it. */
     cutOff: v.boolean(),
-    /** Cuts the links to these replicas, which mend by themselves. */
+    /** Cuts the network links to these replicas. The links heal automatically. */
     cut: v.strictObject({ from: v.array(replica), ms: integerIn(1, CUT_S_MAX * 1000) }),
-    /** Mends all links that were cut so, before their time. */
+    /** Heals all links cut with `cut` ahead of time. */
     mend: v.literal(true),
-    /** How much longer each write of the log takes. */
+    /** The latency added to each log write. */
     slowDiskMs: slowMs,
     kill: role,
     restore: role,
   }),
 );
 
-/** These requests may end this replica, so the answer goes first. */
+/** These actions may terminate this replica, so the response is sent first. */
 const ENDS_REPLICA: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
 
 interface LocalParts {
@@ -75,7 +76,7 @@ interface LocalParts {
   readonly cuts: Cuts;
   readonly log: SlowLog;
   readonly chaos: Chaos;
-  /** Can other machines reach this replica? */
+  /** Whether other machines can reach this replica. */
   readonly isReachable: () => boolean;
 }
 
@@ -85,8 +86,8 @@ export class LocalRoutes {
   constructor(private readonly parts: LocalParts) {}
 
   /**
-   * False when other machines can reach this replica: nobody may break it then.
-   * @throws KvdError KVD_FORBIDDEN for a page that a replica does not serve
+   * Returns false if other machines can reach this replica, in which case fault injection is disabled.
+   * @throws KvdError KVD_FORBIDDEN for a page that was not served by a replica
    */
   isThereFor({ response }: Call): boolean {
     if (this.parts.isReachable()) return false;
@@ -104,7 +105,7 @@ export class LocalRoutes {
     this.parts.cluster.close();
   }
 
-  /** Faults that the replica inflicts on itself, for `kvctl cluster`. */
+  /** Sets the faults that the replica injects into itself, for `kvctl cluster`. */
   async setFaults(call: Call): Promise<Answer> {
     const { mesh, cuts, log, chaos } = this.parts;
     const { cutOff, cut, mend, slowDiskMs, kill, restore } = fitting(FAULTS, await call.json());
@@ -137,7 +138,7 @@ export class LocalRoutes {
     const asked: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
 
     if ('replica' in action && action.replica === this.parts.replicaId && ENDS_REPLICA.has(action.do)) {
-      // The request ends this replica, so it is passed on after the answer. If that fails, the log says why.
+      // The action terminates this replica, so it is forwarded after the response. If that fails, the reason is logged.
       response.once('close', () => void this.parts.cluster.ask(asked).catch(() => undefined));
       return { ...OK, headers: { ...OK.headers, Connection: 'close' } };
     }
@@ -145,7 +146,7 @@ export class LocalRoutes {
     return OK;
   }
 
-  /** The drill ends when its reader is gone. */
+  /** The drill is killed when the client disconnects. */
   #runDrill(response: ServerResponse, { drill: name, seconds }: v.InferOutput<typeof DRILL>): void {
     if (this.#drills.size >= DRILLS_MAX)
       throw new KvdError('KVD_OVERLOADED', 'another drill runs: wait until it has ended');
@@ -173,7 +174,7 @@ export class LocalRoutes {
   }
 }
 
-/** Returns the message in a line of kvctl. Errors are JSON, everything else is text. */
+/** Extracts the message from a line of kvctl output. Errors are JSON; everything else is plain text. */
 function messageIn(line: string): string {
   try {
     const { message } = JSON.parse(line) as Fields;

@@ -1,13 +1,14 @@
 /**
- * GET /v1/log?from=SLOT sends what was chosen, from this slot on and without an end, as archives keep it (log-format.ts).
- * Without `from` it begins with what comes next. For a `reader` with a name the log is kept while it is away.
+ * Log shipping. GET /v1/log?from=SLOT streams the chosen log entries from that slot on, indefinitely, in the archive
+ * format (log-format.ts). Without `from` it starts at the next slot. For a named `reader`, the log is retained while
+ * the reader is offline.
  *
- * Rule: only slots are sent that this log knows to be chosen, and whose effects are in the state on disk. (S4)
- * Why safe: above that, the log may hold values that were accepted and never chosen. And at the last slot of the state
- *   on disk its hash is known, so whoever replays the log can compare.
+ * Rule: a slot is sent only if this log knows it to be chosen and its effects are in the on-disk state. (S4)
+ * Why safe: beyond that point, the log may hold values that were accepted but never chosen. Also, the state hash is
+ *   known at the last slot of the on-disk state, so a client that replays the log can compare hashes.
  *
- * Once a second the leader is asked how far the log is chosen. When that has been sent, the client is told that nothing is
- * missing until then. So it notices a replica that is cut off.
+ * Once a second, the leader is asked how far the log is chosen. When everything up to there has been sent, the client
+ * is notified that its copy is complete up to that time. This lets it detect a partitioned replica.
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -25,7 +26,7 @@ import { COMMON_HEADERS } from './respond.js';
 import { mustHave, NEXT_TO_NOTHING } from './snapshot-routes.js';
 import { turnOfLongAnswers } from './turns.js';
 
-/** Each reader costs this process a part of its time, and its disk some reads. */
+/** Each reader costs this process CPU time and disk reads. */
 const READERS_MAX = 4;
 const PAGE_BYTES = 256 * 1024;
 /** The state is flushed every 100 ms. */
@@ -37,13 +38,13 @@ interface LogPorts extends OwnLog {
   /** Null when this replica keeps no state. */
   readonly state: Pick<KvState, 'durable'> | null;
 
-  /** Chosen slots that were cut from the log and are kept for archives. */
+  /** The archive spool: chosen slots that were truncated from the log and are retained for archivers. */
   readonly kept: Pick<KeptLog, 'has' | 'read'>;
   readonly readers: Pick<LogReaders, 'isAt' | 'placeOf'>;
 
-  /** Sends a request of this process itself. */
+  /** Sends a request on behalf of this process. */
   readonly ask: (request: Request) => Promise<Response>;
-  /** Why the token may not read the log any more; null: it may. */
+  /** Returns why the token is no longer authorized to read the log, or null if it is. */
   readonly refusalOf: (token: TokenId) => Refusal | null;
 }
 
@@ -52,7 +53,10 @@ export class LogStreams {
 
   constructor(private readonly ports: LogPorts) {}
 
-  /** Sends the log until the client leaves. @throws KvdError before anything was sent */
+  /**
+   * Streams the log until the client disconnects.
+   * @throws KvdError before anything is sent
+   */
   async serve(call: Call): Promise<void> {
     const { response, token } = call;
     const query = call.query('from', 'reader');
@@ -62,13 +66,13 @@ export class LogStreams {
     const state = mustHave(this.ports.state);
     if (this.#open >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `more than ${READERS_MAX} read the log of this replica`);
-    // Refused while the state may be wrong, as every read is.
+    // Like every read, this is rejected while the state may be corrupt.
     mustBe(await ask({ ...NEXT_TO_NOTHING, timeoutMs: ASK_TIMEOUT_MS }), 'page');
     const firstSlot = from ?? state.durable.slot + 1;
     const { cutThrough } = held();
     if (firstSlot <= cutThrough && !kept.has(firstSlot))
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
-    // What it got on its last connection may not be on its disk yet.
+    // What the reader received on its previous connection may not be on its disk yet.
     const savedFrom = from === undefined || reader === undefined ? firstSlot : readers.placeOf(reader);
     const place = new ReaderPlace(Math.min(firstSlot, savedFrom), performance.now());
     const note = (): void => {
@@ -88,13 +92,13 @@ export class LogStreams {
 
 class LogStream {
   /**
-   * The last slot that the leader called chosen, and when. Null: the client was told already, or nobody has
-   * answered.
+   * The last slot that the leader reported as chosen, and when. Null if the client has already been notified, or if no
+   * leader has responded.
    */
   #chosen: { readonly slot: Slot; readonly atMs: number } | null = null;
-  /** The last slot after which the client was told the hash of the state. */
+  /** The last slot for which the state hash was sent. */
   #told: Slot = 0;
-  /** Does the client know that what comes next is from the log of this replica? */
+  /** Whether the origin block has been sent, which marks the following entries as coming from this replica's log. */
   #isIntroduced = false;
 
   constructor(
@@ -105,7 +109,7 @@ class LogStream {
     private next: Slot,
     private readonly token: TokenId,
     private readonly place: ReaderPlace,
-    /** Notes the place. */
+    /** Records the reader's saved position. */
     private readonly note: () => void,
   ) {}
 
@@ -118,12 +122,12 @@ class LogStream {
       while (!response.destroyed && (await this.#sendMore()));
     } finally {
       for (const timer of timers) timer.cancel();
-      // Ends the connection: a client that wants to go on asks again, and is told why it gets nothing.
+      // Close the connection. A client that wants to continue sends a new request, and then gets the error.
       response.destroy();
     }
   }
 
-  /** Returns false when the log does not go on here. */
+  /** Returns false if this replica cannot continue the stream. */
   async #sendMore(): Promise<boolean> {
     const { response, ports } = this;
     const { slot, revision, stateHash } = this.state.durable;
@@ -155,7 +159,7 @@ class LogStream {
     return true;
   }
 
-  /** Sends a part of what the log does not hold any more. Returns false when there is none. */
+  /** Sends one part from the archive spool. Returns false if the spool does not have the next slot. */
   async #sendKept(): Promise<boolean> {
     const { response, next } = this;
     let page: Buffer[] = [];
@@ -182,10 +186,10 @@ class LogStream {
     const atMs = performance.now();
     const timeoutMs = ASK_TIMEOUT_MS;
     const page = await ports.ask({ ...NEXT_TO_NOTHING, timeoutMs });
-    // The token may have been revoked, and the state may be distrusted by now.
+    // By now the token may have been revoked, or the state may no longer be trusted.
     if (page.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
     const members = await ports.ask({ type: 'members', timeoutMs, ...ONLY_LOOK });
-    // The first one stays until it is reached: a later one might always be ahead of a slow disk.
+    // Keep the first target until it is reached: a newer one might always stay ahead of a slow disk.
     if (members.type === 'members') this.#chosen ??= { slot: members.report.chosenThrough, atMs };
   }
 }

@@ -1,14 +1,14 @@
 /**
- * GET /v1/members returns the members and their state. POST /v1/members changes them, or says what a change
- * would do (members-json.ts). The leader answers. A change says what the members are to be, so a client
- * without an answer may send it again.
+ * GET /v1/members returns the members and their state. POST /v1/members changes the membership, or previews a change
+ * (members-json.ts). The leader serves both. A change states the desired membership, so a client that got no response
+ * may safely retry it.
  */
 import { MEMBERS_JSON_BYTES_MAX, type MembersQuery, readMembersQuery } from '@kvd/protocol';
 import { type Call, mustBe } from './call.js';
 import { errorOf } from './mutations.js';
 import { type Answer, jsonAnswer } from './respond.js';
 
-/** Asks for the members, and changes nothing. */
+/** A query that lists the members and changes nothing. */
 export const ONLY_LOOK: MembersQuery = { change: null, plan: false, force: false };
 
 export async function members(call: Call): Promise<Answer> {

@@ -1,8 +1,7 @@
 /**
- * Sends all changes that come over HTTP: applies the headers to the command, and turns the result into an
- * answer. A write without an Idempotency-Key gets a number in the session of this process (own-session.ts),
- * so it is sent again when its leader is gone. Its outcome is unknown (504) only when this replica never
- * learns the answer.
+ * Submits all writes that arrive over HTTP: applies the request headers to the command, and converts the result to a
+ * response. A write without an Idempotency-Key gets a sequence number in this process's session (own-session.ts), so it
+ * can be retried when the leader fails. Its outcome is unknown (504) only if this replica never learns the result.
  */
 import type { IncomingMessage } from 'node:http';
 import {
@@ -20,7 +19,7 @@ import type { Call } from './call.js';
 import { bad, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
 import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
 
-/** Turns a result that is not an error into an answer. */
+/** Converts a successful result to a response. */
 export type Tell = (result: Success) => Answer;
 export type Success = Exclude<CommandResult, { type: 'error' }>;
 /** A command without its origin, which is added here. */
@@ -31,8 +30,8 @@ const tellAll: Tell = (result) =>
   jsonAnswer(200, result.type === 'done' ? { status: 'ok' } : resultJson(result));
 
 /**
- * Checks the headers of a write before its body is read. Returns a function that sends a command with them.
- * `tell` turns the result into an answer. Errors are answered here.
+ * Validates the headers of a write before its body is read, and returns a function that submits a command with them.
+ * `tell` converts a successful result to a response. Error results are converted here.
  */
 export function readMutation(
   { requester, request }: Call,
@@ -58,7 +57,7 @@ export function readMutation(
   };
 }
 
-/** Sends a command once, with a number in the session of this process. */
+/** Submits a command, deduplicated by a sequence number in this process's session. */
 export function send({ requester, timeoutMs, request }: Call, mutation: Mutation): Promise<Response> {
   return requester.session.mutate(
     timeoutMs,
@@ -67,13 +66,13 @@ export function send({ requester, timeoutMs, request }: Call, mutation: Mutation
   );
 }
 
-/** Refuses conditions in headers. Ignoring one would do a write that nobody wanted. */
+/** Rejects conditional headers. Ignoring one would perform a write that the client did not intend. */
 function refuseConditions({ headers }: IncomingMessage): void {
   for (const name of ['if-match', 'if-none-match', 'if-unmodified-since'])
     if (headers[name] !== undefined) throw bad(`${name} is not supported: use ?if_absent or ?if_revision=N`);
 }
 
-/** Sends a command that may be done twice and changes no key, without an idempotency key or a note. */
+/** Submits a command that is safe to repeat and changes no key, without an idempotency key or a note. */
 export async function repeatable(
   { requester, timeoutMs, request }: Call,
   command: Command,
@@ -83,7 +82,7 @@ export async function repeatable(
   return tellOutcome(await requester.request(asked, request.socket), tell);
 }
 
-/** Turns the error of a change into an answer, which says when the outcome is unknown. */
+/** Converts the error of a write to a response, which indicates if the outcome is unknown. */
 export function errorOf({ code, message, outcome }: Extract<Response, { type: 'error' }>): Answer {
   const lost = outcome === 'unknown' && ERRORS[code].httpStatus === 503;
   return errorAnswer(lost ? 'KVD_OUTCOME_UNKNOWN' : code, message);

@@ -1,6 +1,6 @@
 /**
- * Limits the connections, so that the stores can always open files. A log that cannot open its next file has
- * failed, and the replica with it.
+ * Derives the connection limit from the file descriptor limit, so that the stores can always open files. A log that
+ * cannot open its next file fails, and the replica fails with it.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import type { Fields } from '../basics.js';
@@ -8,12 +8,13 @@ import { type Clock, every, type Timer } from '../clock.js';
 import { DEFAULT_HTTP_LIMITS } from './http-server.js';
 
 /**
- * LevelDB maps 1,000 tables without keeping files open, and opens further ones as files, up to a fifth of the
- * limit. The rest is for the files that it writes, for peers and for the process.
+ * The file descriptors reserved for the stores. LevelDB memory-maps 1,000 tables without keeping their files open, and
+ * opens further ones as files, up to a fifth of the limit. The rest is for the files that it writes, for peers and for
+ * the process.
  */
 const STORE_FILES = 3_200;
 
-/** Returns how many files the process may open. Infinity when the system does not say. */
+/** Returns the process's limit on open files, or Infinity if the system does not report it. */
 export function openFilesMax(limits = '/proc/self/limits'): number {
   try {
     const [, max = ''] = /^Max open files +(\d+)/m.exec(readFileSync(limits, 'utf8')) ?? [];
@@ -23,7 +24,7 @@ export function openFilesMax(limits = '/proc/self/limits'): number {
   }
 }
 
-/** Returns how many files and connections the process has open. NaN when the system does not say. */
+/** Returns the number of files and connections that the process has open, or NaN if the system does not report it. */
 export function openFiles(): number {
   try {
     return readdirSync('/proc/self/fd').length;
@@ -32,17 +33,19 @@ export function openFiles(): number {
   }
 }
 
-/** Returns how many connections each port may have open. When the limit is low, half of it is for the stores. */
+/** Returns the connection limit of each port. If the file limit is low, half of it is reserved for the stores. */
 export function connectionsFor(filesMax: number, ports = 1): number {
   const forStores = Math.min(STORE_FILES, Math.ceil(filesMax / 2));
   return Math.min(DEFAULT_HTTP_LIMITS.connections, Math.floor((filesMax - forStores) / ports));
 }
 
 const WATCH_MS = 30_000;
-/** The share of the limit above which it warns. */
+/** The fraction of the limit above which a warning is logged. */
 const SHARE_MAX = 0.95;
 
-/** Says in the log when the process has hardly any open file left. Then connections end without a word. */
+/**
+ * Logs a warning when the process is running out of file descriptors, because connections are then dropped silently.
+ */
 export function watchOpenFiles(
   clock: Clock,
   warn: (fields: Fields) => void,

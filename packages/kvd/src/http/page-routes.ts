@@ -1,6 +1,7 @@
 /**
- * Serves the console (packages/console): the page at `/`, to browsers, and its files under `/console/`. They say
- * nothing about the cluster, so everybody gets them. What the page then asks for is judged like any request.
+ * Serves the web console (packages/console): the page at `/` for browsers, and its static files under `/console/`. They
+ * reveal nothing about the cluster, so they need no authentication. The requests that the page then makes are
+ * authorized like any other.
  */
 import { readdir, readFile } from 'node:fs/promises';
 import type { IncomingHttpHeaders } from 'node:http';
@@ -13,7 +14,7 @@ import type { Answer } from './respond.js';
 const FOLDER = fileURLToPath(new URL('../../../console/page', import.meta.url));
 const FILES = '/console/';
 const PAGE = 'index.html';
-/** Loads the page again while its replica is silent. */
+/** The service worker, which lets the page reload while its replica is not responding. */
 const WORKER = 'worker.js';
 
 const TYPES: Readonly<Record<string, string>> = {
@@ -24,8 +25,9 @@ const TYPES: Readonly<Record<string, string>> = {
 };
 
 /**
- * The page runs its own files only, and cannot be framed by another page. It goes on with any other replica when this
- * one dies. The members are not named here, since strangers get the page, too.
+ * The Content Security Policy. The page runs only its own files and cannot be framed. It may connect anywhere, so that
+ * it can fail over to any other replica when this one dies. The members are not listed, because unauthenticated clients
+ * get the page too.
  */
 const POLICY = [
   "default-src 'none'",
@@ -45,10 +47,10 @@ interface PageFile {
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** Read at the first request. Empty in a checkout that is not built. */
+/** Loaded on the first request. Empty in a checkout that has not been built. */
 let files: Promise<ReadonlyMap<string, PageFile>> | null = null;
 
-/** Returns a file of the console, or null: the path is none, or a program asks for `/`. */
+/** Returns a console file, or null if the path names none or a non-browser client requests `/`. */
 export async function pageAnswer(
   path: string,
   { accept = '', 'accept-encoding': encodings = '' }: IncomingHttpHeaders,
@@ -77,7 +79,7 @@ async function readFiles(): Promise<ReadonlyMap<string, PageFile>> {
 
 async function readPageFile(name: string): Promise<PageFile> {
   const plain = await readFile(join(FOLDER, name));
-  // The names of the other files have a hash, or what they show never changes.
+  // The other files have a hash in their name, or content that never changes.
   const isNamedOnce = extname(name) !== '.html' && name !== WORKER;
   const headers = {
     'Content-Type': TYPES[extname(name)] ?? 'application/octet-stream',

@@ -1,6 +1,6 @@
 /**
- * Reads query parameters and request headers. It is strict: an unknown name, a name that is given twice and a
- * wrong value are errors, so that a misspelt `consistency` never silently reads stale data.
+ * Parses query parameters and request headers. Parsing is strict: unknown names, duplicate names and invalid values are
+ * errors, so that a misspelled `consistency` never silently reads stale data.
  */
 import { isUtf8 } from 'node:buffer';
 import type { IncomingMessage } from 'node:http';
@@ -25,8 +25,8 @@ const LIMIT_MAX = 2 ** 31 - 1;
 export const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
 /**
- * Takes `key` out of a query. Returns the key as it would stand in a path, and the rest.
- * @throws KvdError KVD_BAD_REQUEST when it is given twice
+ * Extracts `key` from a query string. Returns the key as it would appear in a path, and the remaining query.
+ * @throws KvdError KVD_BAD_REQUEST if it is given twice
  */
 export function splitKey(raw: string): { readonly rawKey: string | undefined; readonly rest: string } {
   const parts = raw.split('&');
@@ -44,11 +44,11 @@ export class Query {
 
   /**
    * @param raw the text after '?', not decoded
-   * @param known names that the route takes
+   * @param known the parameter names that the route accepts
    * @throws KvdError KVD_BAD_REQUEST
    */
   constructor(raw: string, known: readonly string[]) {
-    // Clients write a blank as '+' here (curl -G, URLSearchParams), and a plus sign as %2B.
+    // In a query, clients encode a space as '+' (curl -G, URLSearchParams) and a plus sign as %2B.
     for (const part of raw.replaceAll('+', ' ').split('&')) {
       if (part === '') continue;
       const equals = part.indexOf('=');
@@ -83,12 +83,12 @@ export class Query {
     return value !== 'false';
   }
 
-  /** The largest number of entries. 0: all. */
+  /** The maximum number of entries, or 0 for no limit. */
   limit(): number {
     return this.wholeNumber('limit', 1, LIMIT_MAX) ?? 0;
   }
 
-  /** The revision to read. 0: the present. */
+  /** The revision to read at, or 0 for the current one. */
   revision(): Revision {
     return this.wholeNumber('revision', 1, Number.MAX_SAFE_INTEGER) ?? 0;
   }
@@ -105,7 +105,7 @@ export class Query {
     throw bad(`${name} must have 1 to 64 letters, digits, - and _`);
   }
 
-  /** The range of prefix, from and to, as far as they are given. An empty `to` means no upper bound. */
+  /** The range defined by whichever of `prefix`, `from` and `to` are given. An empty `to` means no upper bound. */
   range(): KeyRange {
     const prefix = this.bytes('prefix') ?? new Uint8Array(0);
     const from = this.bytes('from');
@@ -115,7 +115,10 @@ export class Query {
     };
   }
 
-  /** The range of one key, or that of range(). @throws KvdError KVD_BAD_REQUEST when both are given */
+  /**
+   * The range of a single key, or else range().
+   * @throws KvdError KVD_BAD_REQUEST if both are given
+   */
   keyOrRange(): KeyRange {
     const key = this.bytes('key');
     if (key === undefined) return this.range();
@@ -136,14 +139,14 @@ export class Query {
   }
 }
 
-/** Returns the lower one of two upper bounds. An empty one means none. */
+/** Returns the smaller of two upper bounds. An empty bound means unbounded. */
 function lowerBound(a: Uint8Array, b: Uint8Array | undefined): Uint8Array {
   if (b === undefined || b.length === 0) return a;
   if (a.length === 0) return b;
   return Buffer.compare(a, b) < 0 ? a : b;
 }
 
-/** @throws KvdError KVD_BAD_REQUEST when `value` is not the number of a lease */
+/** @throws KvdError KVD_BAD_REQUEST if `value` is not a valid lease id */
 export function leaseOf(value: string): LeaseId {
   const lease = parseLease(value);
   if (lease === null) throw bad(`${JSON.stringify(value.slice(0, 64))} is not the number of a lease`);
@@ -205,10 +208,10 @@ function textHeader(request: IncomingMessage, name: string, bytesMax: number): s
 }
 
 /**
- * Decodes bytes in URLs. decodeURIComponent cannot be used: it insists on UTF-8, and a key may have any bytes. A '+'
- * stays as it is.
+ * Percent-decodes to bytes. decodeURIComponent cannot be used, because it requires UTF-8 and a key may contain any
+ * bytes. A '+' is left unchanged.
  *
- * @param text a part of a request target as Node gives it: one character per byte
+ * @param text a part of a request target as Node provides it: one character per byte
  * @throws KvdError KVD_BAD_REQUEST for a '%' without two hex digits
  */
 export function percentDecode(text: string): Buffer {

@@ -1,4 +1,4 @@
-/** A request about a queue, /v1/queues/NAME/… or /v1/schedules/NAME/…, and what all of them need. */
+/** The request context and shared helpers of the queue routes, /v1/queues/NAME/… and /v1/schedules/NAME/…. */
 import {
   JOB_DATA_BYTES_MAX,
   type JobsPage,
@@ -16,9 +16,9 @@ import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
 
 export class QueueCall {
   readonly keys: QueueKeys;
-  /** The parts of the path behind the name of the queue. */
+  /** The path segments after the queue name. */
   readonly path: readonly string[];
-  /** The first of them: a job or a schedule. */
+  /** The first of those segments: a job id or a schedule id. */
   readonly id: string;
 
   constructor(readonly call: Call) {
@@ -28,12 +28,12 @@ export class QueueCall {
     this.id = path[0] ?? '';
   }
 
-  /** Refuses other parameters than these. */
+  /** Parses the query, rejecting any parameter that is not listed. */
   query(...names: readonly string[]): Query {
     return this.call.query(...names);
   }
 
-  /** The body as JSON that stays as it was sent, or as a text. Undefined: there is none. */
+  /** Returns the body as verbatim JSON, as a string if it is not JSON, or undefined if it is empty. */
   async body(): Promise<JsonText | string | undefined> {
     const body = readPlainText(await this.call.body(JOB_DATA_BYTES_MAX));
     try {
@@ -43,7 +43,10 @@ export class QueueCall {
     }
   }
 
-  /** Default: the job of the path. @throws KvdError KVD_LEVEL_TOO_LOW: the cluster does not hand out jobs */
+  /**
+   * Reads jobs, by default the job named in the path.
+   * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version does not support job dispatch
+   */
   async ask(asked: Partial<JobsRequest> = {}): Promise<JobsPage> {
     const { call, keys, id } = this;
     const plain = { of: 'one', name: id, after: 0, limit: 0, consistency: 'linearizable' } as const;
@@ -57,7 +60,7 @@ export class QueueCall {
     return call.read('jobs', request, call.request.socket);
   }
 
-  /** Does the change that was asked for. Answers `json`, or that there is no such `thing` if a condition is false. */
+  /** Performs the requested write. Responds with `json`, or with "there is no `thing`" if a condition is false. */
   async answer(
     parts: TxnParts,
     json: object,
@@ -65,14 +68,17 @@ export class QueueCall {
     reason?: (given: string) => string,
   ): Promise<Answer> {
     const mutate = readMutation(this.call, reason);
-    // Older replicas would not heed it.
+    // Check the cluster version first, because older replicas would not honor the write.
     await this.ask();
     return mutate({ type: 'txn', ...parts }, (result) =>
       thing === '' || succeeded(result) ? jsonAnswer(200, json) : this.notFound(thing),
     );
   }
 
-  /** Does one of several changes. @throws KvdError when it was not done, or nobody knows */
+  /**
+   * Performs one of the several writes of a request.
+   * @throws KvdError if it was not executed, or its outcome is unknown
+   */
   async change(command: Mutation): Promise<Success> {
     const response = await send(this.call, command);
     if (response.type === 'error') throw new KvdError(response.code, response.message, response.outcome);
@@ -81,7 +87,7 @@ export class QueueCall {
     return response.result;
   }
 
-  /** As change(). Says whether the conditions held. */
+  /** Like change(), but returns whether the conditions held. */
   async commit(parts: TxnParts): Promise<boolean> {
     return succeeded(await this.change({ type: 'txn', ...parts }));
   }

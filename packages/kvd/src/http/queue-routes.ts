@@ -1,4 +1,7 @@
-/** Queues and their schedules over HTTP: adding jobs, looking at them, and looking after them. work-routes.ts does them. */
+/**
+ * The HTTP routes for queues and schedules: enqueuing, inspecting and managing jobs. The routes for workers are in
+ * work-routes.ts.
+ */
 import {
   checkUnambiguousZone,
   type EnqueueOptions,
@@ -26,7 +29,7 @@ import { type Answer, errorAnswer, jsonAnswer } from './respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
 import { fail, finish, keepAlive, progress, step, take } from './work-routes.js';
 
-/** Parameters of jobs and schedules, with the options that they stand for. */
+/** Maps the query parameters of jobs and schedules to their options. */
 const TERMS = {
   attempts: 'attempts',
   backoff_ms: 'backoffMs',
@@ -38,7 +41,7 @@ const ADD = { delay_ms: 'delayMs', start_ms: 'startMs', ...TERMS } as const;
 
 type Handler = (queue: QueueCall) => Promise<Answer | void>;
 
-/** Handlers by the method, and by the path behind the name of the queue. */
+/** Handlers by method and by the path after the queue name. */
 const QUEUES: Readonly<Record<string, Handler>> = {
   GET: listJobs,
   POST: addJob,
@@ -80,7 +83,7 @@ const routeBy =
 export const queueRoute = routeBy(QUEUES);
 export const scheduleRoute = routeBy(SCHEDULES);
 
-/** With wait_ms: once it has ended. */
+/** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<Answer> {
   const waitMs = queue.query('wait_ms').wholeNumber('wait_ms', 1, TIMEOUT_MS_MAX);
   const { jobs, next } = await queue.ask(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
@@ -120,7 +123,7 @@ async function* pagesOf(
   }
 }
 
-/** The body is the data: JSON, or else a text. */
+/** The body is the job data: JSON, or else a string. */
 async function addJob(queue: QueueCall): Promise<Answer> {
   const query = queue.query('id', ...Object.keys(ADD));
   const mutate = readMutation(queue.call);
@@ -142,7 +145,7 @@ function optionsIn(query: Query, names: Readonly<Record<string, keyof EnqueueOpt
   return Object.fromEntries(given) as EnqueueOptions;
 }
 
-/** A failed job begins again, with all its attempts. */
+/** Retries a failed job, with its attempts reset. */
 function retry(queue: QueueCall): Promise<Answer> {
   queue.query();
   return queue.answer(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
@@ -163,7 +166,7 @@ function pause(queue: QueueCall, paused: boolean): Promise<Answer> {
   return queue.answer(queue.keys.pause(paused), { paused });
 }
 
-/** ?jobs=N&per_ms=N, for all workers together. Without parameters there is no limit any more. */
+/** Sets the rate limit shared by all workers: ?jobs=N&per_ms=N. Without parameters, removes it. */
 function limit(queue: QueueCall): Promise<Answer> {
   const query = queue.query('jobs', 'per_ms');
   const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.wholeNumber(name, 1, Number.MAX_SAFE_INTEGER));
@@ -173,7 +176,7 @@ function limit(queue: QueueCall): Promise<Answer> {
   return queue.answer(queue.keys.limit(wanted), { limit: wanted });
 }
 
-/** All of them, in one answer. */
+/** Returns all schedules of the queue in one response. */
 async function listSchedules(queue: QueueCall): Promise<Answer> {
   const consistency = queue.query('consistency').consistency();
   const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
@@ -189,7 +192,7 @@ async function listSchedules(queue: QueueCall): Promise<Answer> {
   return textAnswer(`[${[...records].map(([id, record]) => scheduleJson(id, record, data.get(id))).join()}]`);
 }
 
-/** ?cron=…[&time_zone=…] or ?every_ms=N, with the data of its jobs as the body. */
+/** ?cron=…[&time_zone=…] or ?every_ms=N. The body is the data of the scheduled jobs. */
 async function putSchedule(queue: QueueCall): Promise<Answer> {
   const { keys, id } = queue;
   const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(TERMS));

@@ -1,16 +1,18 @@
 /**
- * Refuses what has no response object: bytes that are not HTTP, connections without TLS, and WebSockets. The
- * answer is written to the socket, which ends then.
+ * Rejects what has no response object: malformed HTTP, connections without TLS, and WebSocket upgrades. The response is
+ * written directly to the socket, which is then closed.
  */
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '@kvd/protocol';
 import { errorAnswer } from './respond.js';
 
-/** `phrase` stands behind the status. Many WebSocket clients show nothing else of such an answer. */
+/**
+ * `phrase` is the reason phrase after the status code. Many WebSocket clients show no other part of such a response.
+ */
 export type Refusal = readonly [status: number, phrase: string, code: ErrorCode, message: string];
 
 const badRequest = (message: string): Refusal => [400, 'Bad Request', 'KVD_BAD_REQUEST', message];
-/** What to answer, by the code of Node's error. */
+/** The response for each Node.js error code. */
 const CAUSES = new Map<string, Refusal>([
   ['HPE_INVALID_URL', badRequest('bytes of a key that are not ASCII must be percent-encoded')],
   [
@@ -23,7 +25,7 @@ const CAUSES = new Map<string, Refusal>([
   ],
 ]);
 
-/** The refusal of bytes that node:http could not read as a request. */
+/** The refusal for input that node:http could not parse as a request. */
 export function badHttp({ code = '' }: NodeJS.ErrnoException): Refusal {
   return CAUSES.get(code) ?? badRequest('this is not an HTTP request');
 }

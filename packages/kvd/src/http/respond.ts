@@ -1,27 +1,28 @@
 /**
- * Sends answers: JSON, errors with their status, and the end of a connection whose request was refused before
- * its body was read. Every answer has a length, so a client never has to guess where it ends.
+ * Builds and sends HTTP responses: JSON, errors with their status, and the lingering close of a connection whose
+ * request was rejected before its body was read. Every response has a Content-Length, so a client never has to guess
+ * where it ends.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { TLSSocket } from 'node:tls';
 import { ERRORS, type ErrorCode, KvdError, MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
 
 /**
- * The body of a refused request is read and dropped for this long, and up to this size, so that the client
- * sees the answer.
+ * The body of a rejected request is read and discarded for this long, and up to this size, so that the client receives
+ * the response.
  */
 const LINGER_MS = 1_000;
 const LINGER_BYTES_MAX = 8 * 1024 * 1024;
-/** A client that does not read its answer loses its connection after this time. */
+/** A client that does not read its response is disconnected after this time. */
 export const STALLED_ANSWER_MS = 30_000;
 
-/** Headers of every answer. A cache on the way would make reads stale. */
+/** The headers of every response. An intermediate cache would make reads stale. */
 export const COMMON_HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
 
 export const EVENT_STREAM_HEADERS = {
   ...COMMON_HEADERS,
   'Content-Type': 'text/event-stream',
-  // Otherwise nginx holds events back until it has some KiB.
+  // Otherwise nginx buffers events until it has a few KiB.
   'X-Accel-Buffering': 'no',
 };
 
@@ -43,7 +44,7 @@ export function jsonAnswer(status: number, body: object, headers: Headers = {}):
 
 export const OK: Answer = jsonAnswer(200, { status: 'ok' });
 
-/** Makes the answer for an error code, with its HTTP status. */
+/** Builds the response for an error code, with the matching HTTP status. */
 export function errorAnswer(code: ErrorCode, message: string, headers: Headers = {}): Answer {
   const status = ERRORS[code].httpStatus;
   const retry: Record<string, string> = status === 429 || status === 503 ? { 'Retry-After': '1' } : {};
@@ -54,7 +55,7 @@ export function errorAnswer(code: ErrorCode, message: string, headers: Headers =
   );
 }
 
-/** Turns an exception of a handler into an answer. */
+/** Converts an exception thrown by a handler to a response. */
 export function answerTo(error: unknown): Answer {
   if (error instanceof KvdError) return errorAnswer(error.code, error.message);
   return errorAnswer('KVD_INTERNAL', 'internal error: see the log of this replica');
@@ -62,14 +63,14 @@ export function answerTo(error: unknown): Answer {
 
 export function sendAnswer(request: IncomingMessage, response: ServerResponse, answer: Answer): void {
   if (response.destroyed || response.headersSent) {
-    // An HTTP/1.0 client would take an orderly end of the connection for the end of the answer. TLS tells the
-    // two apart, and its sockets cannot be reset.
+    // An HTTP/1.0 client would mistake an orderly close for the end of the response, so reset the connection. TLS
+    // distinguishes the two, and its sockets cannot be reset.
     const { httpVersionMinor, socket } = request;
     if (httpVersionMinor === 0 && !(socket instanceof TLSSocket)) socket.resetAndDestroy();
     else response.destroy();
     return;
   }
-  // Node sends text together with the head, and bytes separately.
+  // Node sends a string body together with the headers, but a binary body separately.
   const { body } = answer;
   const length = typeof body === 'string' ? Buffer.byteLength(body) : body.length;
   const headers = { ...COMMON_HEADERS, 'Content-Length': length, ...answer.headers };
@@ -84,8 +85,8 @@ export function sendAnswer(request: IncomingMessage, response: ServerResponse, a
 }
 
 /**
- * Ends the answer after reading on for a while. When a connection that still receives is closed, the kernel
- * resets it, and the client may never see the answer.
+ * Lingering close: keeps reading for a while before ending the response. If a connection is closed while it is still
+ * receiving, the kernel resets it, and the client may never see the response.
  */
 function endAfterLinger(request: IncomingMessage, response: ServerResponse): void {
   let left = LINGER_BYTES_MAX;
@@ -104,7 +105,7 @@ function endAfterLinger(request: IncomingMessage, response: ServerResponse): voi
   request.resume();
 }
 
-/** Closes the connection of a client that does not read its complete answer. */
+/** Disconnects a client that does not read the rest of its response. */
 export function dropWhenStalled(response: ServerResponse): void {
   if (response.writableLength === 0) return;
   const timer = setTimeout(() => response.destroy(), STALLED_ANSWER_MS);

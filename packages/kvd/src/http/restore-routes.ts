@@ -1,6 +1,6 @@
 /**
- * POST /v1/restore puts the keys of a range back as they were at a revision (restore.ts in `protocol`). With
- * `plan` it only shows what that would change.
+ * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in `protocol`). With `plan` it
+ * is a dry run that only shows what would change.
  */
 import {
   changedSince,
@@ -33,7 +33,7 @@ import { firstPage, followPages, scanOf } from './scan-routes.js';
 interface Asked {
   readonly range: KeyRange;
   readonly revision: Revision;
-  /** Keys that changed after this revision are not changed again. 0: the present one. */
+  /** Keys that were modified after this revision are not overwritten. 0 means the current revision. */
   readonly ifUnchangedSince: Revision;
   readonly plan: boolean;
   readonly parts: boolean;
@@ -76,7 +76,7 @@ function rangeOf(fields: JsonObject): KeyRange {
   return rangeOfKey(key);
 }
 
-/** Reads the first pages, which say whether both revisions can be read at all. */
+/** Reads the first page at each of the two revisions, which verifies that both are readable. */
 async function open(
   call: Call,
   { range, revision, ifUnchangedSince }: Asked,
@@ -93,7 +93,7 @@ async function open(
       lease,
       after: 0,
     });
-    // The token may not put keys under a lease of somebody else.
+    // The token may not attach keys to another token's lease.
     if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
     return mustBe(response, 'leases').leases.length > 0;
   };
@@ -110,8 +110,8 @@ async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry,
 }
 
 /**
- * The keys of the range that were changed after a revision. None if one of the changes was made by this very
- * request: then it is a repeated one, and gets its first answer again.
+ * Yields the keys of the range that were modified after a revision. Yields none if one of the modifications has this
+ * request's idempotency key: the request is then a retry, and gets its original response.
  */
 async function* keysChanged(
   call: Call,
@@ -132,7 +132,7 @@ async function* keysChanged(
   yield* keys;
 }
 
-/** A line for each key that would change, and at the end how many there are. */
+/** Yields one line per key that would change, followed by a line with the totals. */
 async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<Iterable<object>> {
   const counts = noRestoreCounts();
   let transactions = 0;
@@ -149,7 +149,7 @@ async function change(
   since: Revision,
   source: RestoreSource,
 ): Promise<Answer> {
-  // Without it, a repeated request would make another plan, and so another transaction.
+  // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
     throw bad('an Idempotency-Key needs ifUnchangedSince, and goes without parts');
   const mutate = readMutation(call, (given) => given || restoreReason(wanted));

@@ -1,6 +1,6 @@
 /**
- * The table of HTTP paths: who may ask, which methods there are, and who answers. Paths are not normalised, so every
- * key can be named.
+ * The HTTP routing table: the required permissions, the methods and the handlers of each path. Paths are not
+ * normalized, so that every key can be addressed.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
@@ -63,9 +63,9 @@ export interface HttpTargets {
   readonly replica: Pick<ReplicaApi, 'status' | 'takeTurn' | 'refusalOf'>;
   readonly requesters: Requesters;
   readonly door: Pick<Door, 'refusalOf'>;
-  /** Is TLS required here? */
+  /** Whether this replica requires TLS. */
   readonly requiresTls: boolean;
-  /** Null: nobody wants to know who reads what. */
+  /** The audit log of reads, or null if it is disabled. */
   readonly reads?: ReadLog | null;
   readonly watches: WatchStreams;
   readonly snapshots: SnapshotStreams;
@@ -80,7 +80,7 @@ export interface HttpTargets {
   readonly facts: () => DaemonFacts;
 }
 
-/** Returns the answer, or nothing once it has served the request itself. */
+/** Returns the response, or nothing if it has sent the response itself. */
 type Handler = (call: Call, targets: HttpTargets) => Promise<Answer | void> | Answer | void;
 
 interface Route {
@@ -89,20 +89,20 @@ interface Route {
   readonly POST?: Handler;
   readonly DELETE?: Handler;
   /**
-   * The right to ask at all, for what this process answers alone. Other requests go to the replica, which judges them by
-   * their content (RIGHTS.md).
+   * The permissions required for routes that this process serves by itself. Other requests go to the replica, which
+   * authorizes them based on their content (RIGHTS.md).
    */
   readonly needs?: readonly Need[];
   /**
-   * The least that a change needs. The replica judges all changes that can be read. Of the others, those who lack this
-   * are told so, and not what is wrong with their request.
+   * The minimum permissions for a write. The replica authorizes every write that can be parsed. For one that cannot, a
+   * client that lacks these gets a permission error instead of the validation error.
    */
   readonly changeNeeds?: readonly Need[] | ((rawKey: string) => readonly Need[]);
-  /** The answer has no end, or costs a snapshot, so there is no HEAD. */
+  /** The response is endless or costs a snapshot, so HEAD is not supported. */
   readonly isStream?: true;
-  /** Some paths are only there for some replicas. */
+  /** Whether the path exists on this replica. */
   readonly isThere?: (call: Call, targets: HttpTargets) => boolean;
-  /** What clients probably wanted that use a method which is not there. */
+  /** A hint for clients that use an unsupported method, naming what they probably meant. */
   readonly hint?: string;
 }
 
@@ -114,7 +114,7 @@ const plain =
     return handler(call, targets);
   };
 
-/** For reads that may name a time in the past. */
+/** Wraps a read that may specify a point in time. */
 const past =
   (handler: Handler): Handler =>
   async (call, targets) => {
@@ -124,9 +124,9 @@ const past =
 
 const isLocal = (call: Call, { local }: HttpTargets): boolean => local?.isThereFor(call) ?? false;
 
-/** A path that ends with a slash stands for all below it. */
+/** A path that ends with a slash matches everything below it. */
 const ROUTES: Readonly<Record<string, Route>> = {
-  // Probes and scrapers add parameters of their own to these four.
+  // These four ignore query parameters, because probes and scrapers add their own.
   '/livez': { needs: NOTHING, GET: (_, { replica, facts }) => liveAnswer(replica.status(), facts()) },
   '/readyz': { needs: NOTHING, GET: (_, { replica, facts }) => readyAnswer(replica.status(), facts()) },
   '/metrics': { needs: ANY_TOKEN, GET: async (_, { metrics }) => metricsAnswer(await metrics.text()) },
@@ -146,7 +146,7 @@ const ROUTES: Readonly<Record<string, Route>> = {
     isStream: true,
     GET: (call, { reads, snapshots, requesters }) => {
       reads?.onBackup(call.token, call.remoteAddress);
-      // The right was judged above. A token for backups need not have one to read keys.
+      // Authorization was checked above. A backup token need not have permission to read keys.
       return snapshots.serve(call, requesters.of(OWN_TOKEN));
     },
   },
@@ -231,7 +231,7 @@ const ROUTES: Readonly<Record<string, Route>> = {
 
 const KEEP_ALIVE = '/keep-alive';
 
-/** Returns the route of a path, and what stands in the place of a key or an id. */
+/** Returns the route for a path, and the part of the path that holds the key or id. */
 function find(path: string): readonly [Route | undefined, string] {
   const route = ROUTES[path];
   if (route !== undefined && !path.endsWith('/')) return [route, ''];
@@ -244,15 +244,15 @@ function find(path: string): readonly [Route | undefined, string] {
 
 /** @param method as in the request, with GET for HEAD */
 function needsOfRoute(method: string, path: string): readonly Need[] {
-  // Everybody may ask whether rights are on.
+  // Any client may ask whether authentication is enabled.
   if (path === '/v1/auth' && method === 'GET') return NOTHING;
   const [route] = find(path);
   return route === undefined ? ADMIN : (route.needs ?? ANY_TOKEN);
 }
 
 /**
- * Answers a request, or throws an error for answerTo(). `enter` gets the token of whoever may ask. What it returns is
- * waited for before the body is read.
+ * Serves a request, or throws an error for answerTo(). `enter` is called with the token of an authorized client, and
+ * its result is awaited before the body is read.
  */
 export async function route(
   shared: HttpTargets,
@@ -272,7 +272,7 @@ export async function route(
   const needs = needsOfRoute(method, path);
   const refusal = await shared.door.refusalOf(needs, token);
   if (refusal !== null) {
-    // Prometheus would take a replica that refuses its token for one that is down.
+    // Prometheus would report a replica that rejects its token as down.
     const isScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
     const little =
       method === 'GET' && (token === NO_TOKEN || isScrape) ? littleAnswer(shared, path, request) : null;
@@ -284,7 +284,7 @@ export async function route(
   if (wait !== null) throw new KvdError('KVD_OVERLOADED', wait);
   if (needs.length > 0) await enter(token);
 
-  // ?key= is for keys that no path can have: every URL library takes the key `..` for the parent directory.
+  // ?key= is for keys that a path cannot express: every URL library treats the key `..` as the parent directory.
   const { rawKey, rest } = path === '/v1/kv' ? splitKey(rawQuery) : { rawKey: undefined, rest: rawQuery };
   const chosen = rawKey === undefined ? found : ROUTES['/v1/kv/'];
   const call = new Call(
@@ -317,7 +317,7 @@ export async function route(
 const BAD_REQUESTS: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
 const METHODS = ['GET', 'PUT', 'POST', 'DELETE'];
 
-/** The little that somebody without a token may see. Null: nothing. */
+/** The reduced response for a client without a token, or null if the path has none. */
 function littleAnswer(
   { replica, requiresTls }: HttpTargets,
   path: string,
@@ -328,8 +328,8 @@ function littleAnswer(
 }
 
 /**
- * Returns the path and query. Proxies, and clients that take this server for one, send the whole URL. (RFC
- * 9112, 3.2.2)
+ * Returns the path and query. Proxies, and clients that treat this server as one, send the absolute URL. (RFC 9112,
+ * 3.2.2)
  */
 function originForm(target: string): string {
   return target.replace(/^https?:\/\/[^/?]*/i, '');

@@ -1,7 +1,7 @@
 /**
- * GET /v1/kv returns the entries of a range as JSON lines, page by page, no faster than the client reads. All
- * pages have the revision of the first one (Kvd-Revision), so the client sees one state, unless that revision
- * is compacted meanwhile.
+ * Range scans. GET /v1/kv streams the entries of a range as JSON lines, page by page, with backpressure. All pages are
+ * read at the revision of the first (Kvd-Revision), so the client sees one consistent state, unless that revision is
+ * compacted in the meantime.
  */
 import { isUtf8 } from 'node:buffer';
 import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
@@ -11,7 +11,7 @@ import { sendJsonLines } from './json-lines.js';
 import { bad, type Query } from './query.js';
 import { type Answer, jsonAnswer } from './respond.js';
 
-/** Larger pages would make more garbage than a leader can collect while dozens of clients scan. */
+/** With dozens of clients scanning, larger pages would create more garbage than a leader can collect. */
 const PAGE_ENTRIES = 1024;
 
 export async function scan(call: Call): Promise<Answer | void> {
@@ -41,17 +41,17 @@ export async function scan(call: Call): Promise<Answer | void> {
   return jsonAnswer(200, { count }, { 'Kvd-Revision': String(page.revision) });
 }
 
-/** A linearizable scan of everything, but for what is given. */
+/** Builds a scan request. It is linearizable and covers all keys, unless `given` overrides that. */
 export function scanOf({ timeoutMs }: Call, given: Partial<ScanRequest>): ScanRequest {
   return { ...PLAIN_SCAN, timeoutMs, consistency: 'linearizable', ...given };
 }
 
-/** What every query of a range may say. */
+/** Parses the parameters that all range queries accept. */
 export function askedIn(query: Query): Partial<ScanRequest> {
   return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
 }
 
-/** `left` is the number of entries that are still wanted. 0: all. */
+/** `left` is the number of entries still wanted, or 0 for all. */
 function onePage(scan: ScanRequest, left: number): ScanRequest {
   return scan.countOnly
     ? { ...scan, limit: left }
@@ -87,38 +87,39 @@ async function* linesOf(pages: AsyncIterable<ScanPage>, keysOnly: boolean): Asyn
   for await (const { entries } of pages) yield jsonOf(entries, keysOnly);
 }
 
-/** Makes one line at a time, because a page of small entries is many times larger as JSON. */
+/** Generates one line at a time, because a page of small entries is many times larger as JSON. */
 function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<object> {
   for (const entry of entries) yield entryJson(entry, keysOnly);
 }
 
 /**
- * Reads on at the revision of the first page. This replica mostly knows it, which saves asking the leader for
- * each page.
+ * Reads a further page at the revision of the first. Tries a local read first: this replica usually has that revision,
+ * which saves a round trip to the leader per page.
  */
 export async function readOn(call: Call, scan: ScanRequest): Promise<ScanPage> {
   const here = await call.requester.request({ ...scan, consistency: 'stale' });
   return here.type === 'page' ? here : call.read('page', scan);
 }
 
-// GET /v1/folders shows keys as if they were paths: those directly in a folder, and one line for each folder in
-// it. What is inside of a folder is skipped, so that the cost does not depend on how many keys it has.
+// GET /v1/folders lists keys as if they were paths: the keys directly in a folder, and one line per subfolder. The
+// contents of subfolders are skipped, so the cost does not depend on how many keys they hold.
 
 /**
- * After the end of a large folder, few keys are read next, since they may be in another folder. If a page showed
- * more folders than that, the next page is longer: asking for it costs as much as reading a hundred keys.
+ * Adaptive page size. After a large subfolder, only a few keys are read next, since they may all be in another
+ * subfolder. If a page yielded more than one line, the next page is larger: a request costs as much as reading a
+ * hundred keys.
  */
 const PAGE_MIN = 128;
 const PAGE_MAX = 1024;
-/** Lines that are sent together. */
+/** The number of lines that are sent together. */
 const PIECE_LINES = 256;
 
 interface Asked {
   readonly scan: ScanRequest;
-  /** Where the names in the folder begin. */
+  /** The offset in a key at which the names in the folder begin. */
   readonly start: number;
   readonly delimiter: Buffer;
-  /** How many lines to show. */
+  /** The maximum number of lines. */
   readonly limit: number;
 }
 
@@ -142,7 +143,9 @@ export async function folders(call: Call): Promise<void> {
   await sendJsonLines(call, page.revision, () => folderLines(call, asked, page));
 }
 
-/** Yields what is in the folder. If the limit leaves something out, the last line says where to go on. */
+/**
+ * Yields the contents of the folder. If the limit cuts the listing short, the last line has the key to continue from.
+ */
 async function* folderLines(
   call: Call,
   { scan, start, delimiter, limit }: Asked,
@@ -187,18 +190,18 @@ async function* folderLines(
   }
 }
 
-/** @param after the first key after a folder; empty: there is none, as after bytes 0xff */
+/** @param after the first key after a folder; empty if there is none, as after a prefix of 0xff bytes */
 function isBeyond(after: Uint8Array, { to }: ScanRequest): boolean {
   return after.length === 0 || (to.length > 0 && Buffer.compare(after, to) >= 0);
 }
 
-/** The folder that has the key, with its delimiter; null: the key is in none. */
+/** Returns the subfolder that contains the key, including its delimiter, or null if the key is in none. */
 function folderOf({ key }: Entry, start: number, delimiter: Buffer): Uint8Array | null {
   const at = asBuffer(key).indexOf(delimiter, start);
   return at < 0 ? null : key.subarray(0, at + delimiter.length);
 }
 
-/** The size of a value, and what it looks like. */
+/** The size of a value, and a guess at its format. */
 function detailsOf(value: Uint8Array): object {
   const isText = isUtf8(value) && !value.includes(0);
   const isJson = /^\s*(\{\s*["}]|\[)/.test(asBuffer(value).toString('utf8', 0, 64));

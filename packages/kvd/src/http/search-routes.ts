@@ -1,6 +1,6 @@
 /**
- * GET /v1/search finds bytes in keys and values. It reads page by page, each in turns with other long answers, and
- * ends after a bounded amount of work with the place to go on from.
+ * GET /v1/search finds a byte string in keys and values. It reads page by page, scheduled fairly with other streaming
+ * responses, and stops after a bounded amount of work, returning the key to continue from.
  */
 import { isAscii, isUtf8 } from 'node:buffer';
 import {
@@ -19,14 +19,14 @@ import { bad } from './query.js';
 import { askedIn, firstPage, readOn, scanOf } from './scan-routes.js';
 import { turnOfLongAnswers } from './turns.js';
 
-/** Keys of a page. The replica does nothing else while it makes one. */
+/** Keys per page. The replica does nothing else while it builds a page. */
 const PAGE_ENTRIES = 1024;
 const DEFAULT_LIMIT = 100;
 const WORDS_MAX = 16;
-/** The time for a search grows with the length of the text, and the event loop stands still meanwhile. */
+/** Search time grows with the length of the search text, and the event loop is blocked in the meantime. */
 const TEXT_BYTES_MAX = 1024;
 const IGNORE_CASE_BYTES_MAX = 256;
-/** The most keys that one request looks at, and the most bytes that it reads. */
+/** The maximum number of keys that one request examines, and of bytes that it reads. */
 const KEYS_MAX = 50_000;
 const BYTES_MAX = 64 * 1024 * 1024;
 
@@ -34,12 +34,12 @@ type Place = 'keys' | 'values' | 'both';
 
 interface Asked {
   readonly scan: ScanRequest;
-  /** Each of them must be found, in the key or in the value. */
+  /** All of these must match, in the key or in the value. */
   readonly finds: readonly Find[];
-  /** Does every hit show something of its value? */
+  /** Whether every hit includes an excerpt of its value. */
   readonly showsValues: boolean;
   readonly place: Place;
-  /** How many hits to show. */
+  /** The maximum number of hits. */
   readonly limit: number;
 }
 
@@ -71,7 +71,7 @@ function readSearch(call: Call): Asked {
     refuseAt('in', 'must be keys, values or both');
   const scan = scanOf(call, { ...askedIn(query), limit: PAGE_ENTRIES, keysOnly: place === 'keys' });
   const isWords = query.flag('words');
-  // The longest is in the fewest keys, so it is looked for first.
+  // The longest word is the most selective, so it is matched first.
   const texts = isWords ? wordsIn(text).sort((a, b) => b.length - a.length) : [text];
   const findLongest = finderOf(texts[0] ?? text, ignoresCase);
   const finds = [findLongest, ...texts.slice(1).map((each) => finderOf(each, ignoresCase))];
@@ -98,7 +98,7 @@ function wordsIn(text: Uint8Array): Uint8Array[] {
   return words;
 }
 
-/** Yields the hits. The last line says where to go on, unless the end was reached. */
+/** Yields the hits. Unless the end was reached, the last line has the key to continue from. */
 async function* linesOf(call: Call, asked: Asked, firstOne: ScanPage): AsyncGenerator<Iterable<object>> {
   const { scan, limit } = asked;
   let page = firstOne;
@@ -133,14 +133,14 @@ async function* linesOf(call: Call, asked: Asked, firstOne: ScanPage): AsyncGene
   }
 }
 
-/** `keys`: how many were looked at. */
+/** `keys` is the number of keys examined. */
 function goOnFrom(next: Uint8Array, keys: number): object {
   return { more: true, keys, ...bytesField('next', next) };
 }
 
 /**
- * Returns the entry without its value, but with the text around the hit if that is in the value. Null: no
- * hit.
+ * Returns the entry without its value, plus an excerpt around the match if that is in the value. Returns null if the
+ * entry does not match.
  */
 function hitIn(entry: Entry, { place, finds, showsValues }: Asked): object | null {
   const inValue = place === 'keys' ? [] : finds.map((find) => find(entry.value));
@@ -153,17 +153,20 @@ function hitIn(entry: Entry, { place, finds, showsValues }: Asked): object | nul
   return at === null ? line : { ...line, ...bytesField('excerpt', excerptOf(entry.value, at)) };
 }
 
-// Finds text in bytes, and cuts out what is around it. Pure.
+// Pure functions that find text in bytes and extract an excerpt around it.
 
 export interface Hit {
   readonly start: number;
   readonly end: number;
 }
 
-/** Where the first hit in these bytes is, from `start` on. Null: there is none. */
+/** Returns the position of the first match at or after `start`, or null. */
 type Find = (bytes: Uint8Array, start?: number) => Hit | null;
 
-/** Without `ignoreCase` any bytes are found. @throws KvdError KVD_BAD_REQUEST: bytes that are no text have no case */
+/**
+ * Without `ignoreCase`, any byte string can be searched for.
+ * @throws KvdError KVD_BAD_REQUEST if `ignoreCase` is set and the bytes are not UTF-8 text
+ */
 function finderOf(wanted: Uint8Array, ignoreCase: boolean): Find {
   if (!ignoreCase) {
     return (bytes, from = 0) => {
@@ -175,7 +178,7 @@ function finderOf(wanted: Uint8Array, ignoreCase: boolean): Find {
   const pattern = asBuffer(wanted)
     .toString('utf8')
     .replaceAll(/[\\^$.*+?()[\]{}|/]/g, String.raw`\$&`);
-  // As latin1 every byte is a character, so a text in ASCII is found between any other bytes.
+  // In latin1 every byte is a character, so ASCII text is found among arbitrary other bytes.
   return isAscii(wanted)
     ? finderWith(new RegExp(pattern, 'i'), 'latin1')
     : finderWith(new RegExp(pattern, 'iu'), 'utf8');
@@ -194,7 +197,7 @@ function finderWith(pattern: RegExp, encoding: 'latin1' | 'utf8'): Find {
 const BEFORE_BYTES = 40;
 const EXCERPT_BYTES = 200;
 
-/** Cuts out what is around the hit, without cutting a character of UTF-8 in two. */
+/** Extracts an excerpt around the match without splitting a UTF-8 character. */
 function excerptOf(bytes: Uint8Array, { start, end }: Hit): Uint8Array {
   let from = Math.max(0, start - BEFORE_BYTES);
   while (from < start && isInCharacter(bytes[from])) from += 1;

@@ -1,6 +1,6 @@
 /**
- * GET /v1/slots tells how slots went through the replicas: what they hold, and when each replica accepted it, had
- * it on disk, knew it to be chosen and applied it (LIVE.md).
+ * GET /v1/slots traces slots through the replicas: what each slot contains, and when each replica accepted it, made it
+ * durable, learned that it was chosen, and applied it (LIVE.md).
  */
 import { bytesField, type JsonFields, KvdError, noteJson, parseOperationId, rangeOfKey } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
@@ -14,7 +14,7 @@ import { bad, type Query } from './query.js';
 
 const LAST = 50;
 const LAST_MAX = 500;
-/** Commands shown of each slot when there are several slots. */
+/** The number of commands shown per slot when several slots are listed. */
 const COMMANDS_SHOWN = 16;
 const KNOWN = ['last', 'slot', 'revision', 'key', 'operation'];
 
@@ -63,7 +63,7 @@ export class SlotRoutes {
     return found === null ? [done.line] : this.#describe(found, found, change);
   }
 
-  /** @param revision the revision that was asked for, if any */
+  /** @param revision the requested revision, if any */
   async #describe(from: number, through: number, revision?: number): Promise<readonly JsonFields[]> {
     const { inquiry, reader, times } = this.sources;
     const slots = Array.from({ length: through - from + 1 }, (_, index) => from + index);
@@ -90,7 +90,10 @@ function timesIn({ id, times }: Told, index: number): JsonFields {
   return times === null ? { id, ...NOWHERE, silent: true } : { id, ...(times[index] ?? NOWHERE) };
 }
 
-/** The revision that changed or deleted a key last. @throws KvdError KVD_NOT_FOUND: nothing is known of the key */
+/**
+ * Returns the revision that last modified or deleted a key.
+ * @throws KvdError KVD_NOT_FOUND if the key neither exists nor appears in the history
+ */
 async function newestChange(call: Call, key: Uint8Array): Promise<number> {
   if (key.length === 0) throw bad('the key is empty');
   const { entry } = await call.read('entry', { type: 'get', key, revision: 0 });

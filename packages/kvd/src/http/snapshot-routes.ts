@@ -1,12 +1,11 @@
 /**
- * GET /v1/snapshot sends a backup of the state (docs/BACKUP.md) from this replica's disk. It is read and sent
- * part by part, no faster than the client takes it, while everything else goes on. Later writes do not appear
- * in it.
+ * GET /v1/snapshot streams a backup of the state (docs/BACKUP.md) from this replica's disk. It is read and sent in
+ * chunks, with backpressure, while the replica keeps serving. Later writes do not appear in it.
  *
- * By default it contains everything that was acknowledged before the request. The leader is asked how far the
- * log is chosen, and the replica waits until its state on disk has got there. It does not wait for a
- * revision, because leases, sessions and kept answers have none. With ?consistency=stale it is what this
- * replica has, even without a quorum. With ?archive=true, the log can be replayed on it (log-routes.ts).
+ * By default it contains everything that was acknowledged before the request: the replica asks the leader how far the
+ * log is chosen, and waits until its on-disk state has reached that slot. It does not wait for a revision, because
+ * leases, sessions and stored responses have none. With ?consistency=stale it contains whatever this replica has, even
+ * without a quorum. With ?archive=true, the log can be replayed on top of it (log-routes.ts).
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -20,17 +19,17 @@ import { drained } from './json-lines.js';
 import { ONLY_LOOK } from './member-routes.js';
 import { COMMON_HEADERS } from './respond.js';
 
-/** Each snapshot keeps LevelDB from dropping older data, and uses a part of the only thread. */
+/** Each open snapshot keeps LevelDB from discarding older data, and takes time on the only thread. */
 const SNAPSHOTS_MAX = 2;
-/** The bytes that are checked and sent at once. Everybody else waits meanwhile, so this is small. */
+/** The number of bytes that are checked and sent at once. This blocks all other work, so it is small. */
 const PART_BYTES = 128 * 1024;
-/** The state is flushed every 100 ms, or every second when only numbers changed, so the wait is short. */
+/** The state is flushed every 100 ms, or every second if only counters changed, so the wait is short. */
 const POLL_MS = 10;
 
-/** A read that costs nothing. It is refused where the state may be wrong. */
+/** A read of negligible cost. It is rejected if the state may be corrupt. */
 export const NEXT_TO_NOTHING: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
 
-/** @throws KvdError KVD_UNAVAILABLE: there is none */
+/** @throws KvdError KVD_UNAVAILABLE if this replica has no state */
 export function mustHave<State>(state: State | null): State {
   if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
   return state;
@@ -44,7 +43,7 @@ export interface SnapshotPorts {
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId'>;
   /** The version of kvd. */
   readonly version: string;
-  /** The wall-clock time, for people. */
+  /** The wall-clock time, for display. */
   readonly wallMs: () => number;
 }
 
@@ -53,7 +52,10 @@ export class SnapshotStreams {
 
   constructor(private readonly ports: SnapshotPorts) {}
 
-  /** Sends a snapshot, until its end or until the client leaves. @throws KvdError before anything was sent */
+  /**
+   * Streams a snapshot until it is complete or the client disconnects.
+   * @throws KvdError before anything is sent
+   */
   async serve(call: Call, requester: Requester): Promise<void> {
     const query = call.query('consistency', 'archive');
     const consistency = query.consistency();
@@ -67,7 +69,7 @@ export class SnapshotStreams {
       this.#open -= 1;
     });
     if (consistency === 'linearizable') await this.#catchUp(state, timeoutMs, requester);
-    // Refused while the state may be wrong, as every read is.
+    // Like every read, this is rejected while the state may be corrupt.
     mustBe(await requester.request({ ...NEXT_TO_NOTHING, timeoutMs }), 'page');
     const backup = await this.#openBackup(state, forArchive);
     try {
@@ -77,7 +79,10 @@ export class SnapshotStreams {
     }
   }
 
-  /** Waits until this disk has everything that is acknowledged by now. @throws KvdError */
+  /**
+   * Waits until the on-disk state contains everything that has been acknowledged so far.
+   * @throws KvdError
+   */
   async #catchUp(state: BackupState, timeoutMs: number, requester: Requester): Promise<void> {
     const deadline = performance.now() + timeoutMs;
     const { report } = mustBe(

@@ -1,6 +1,7 @@
 /**
- * Answers on the port of a replica that is still starting. A large directory takes its time, and a disk may come back
- * later than the machine. So no supervisor takes the process for dead, and whoever asks hears what it waits for.
+ * The startup listener: responds on the port of a replica that is still starting. A large data directory takes time to
+ * open, and a disk may come up later than the machine. This keeps supervisors from considering the process dead, and
+ * shows clients what it is waiting for.
  */
 import { createServer } from 'node:http';
 import type { Trace } from '@kvd/replica';
@@ -12,7 +13,7 @@ import { TlsPort } from '../tls/tls-port.js';
 import { refuse, refusePlain } from './refuse.js';
 import { type Answer, jsonAnswer, OK, sendAnswer } from './respond.js';
 
-/** Most starts are over by then, and the port is never opened twice. */
+/** Most starts finish within this time, and then the port is bound only once. */
 const OPENS_AFTER_MS = 2_000;
 const CONNECTIONS_MAX = 256;
 const HANDSHAKE_MS = 10_000;
@@ -23,12 +24,12 @@ export class StartDoor {
   readonly #trace: Trace;
   readonly #tell: OnWait;
   readonly #timer: NodeJS.Timeout | undefined;
-  /** What the start does now. */
+  /** The current startup step. */
   step = 'reads its data directory';
   #opening: Promise<void> | null = null;
   #waits: { readonly reason: string; readonly sinceMs: number } | null = null;
 
-  /** `tell` is told what onWait is. */
+  /** Every call of onWait is forwarded to `tell`. */
   constructor(
     options: KvdOptions,
     certificates: Certificates | null,
@@ -60,14 +61,14 @@ export class StartDoor {
     if (where === null) return;
     this.#timer = setTimeout(() => {
       this.#opening = new Promise((resolve) => {
-        // Somebody else has the port, or the machine has no such address yet. The start itself will say so.
+        // The port is in use, or the machine does not have the address yet. The main startup path reports that.
         server.on('error', () => resolve());
         server.listen(where, resolve);
       });
     }, OPENS_AFTER_MS);
   }
 
-  /** To be called when the disk is waited for, and with null once it answers. */
+  /** Call this with a reason while waiting for the disk, and with null once the disk responds. */
   readonly onWait: OnWait = (reason, before = 0) => {
     this.#tell(reason, before);
     const nowMs = performance.now();
@@ -78,7 +79,7 @@ export class StartDoor {
     this.#waits = reason === null ? null : { reason, sinceMs };
   };
 
-  /** Gives the port back. */
+  /** Releases the port. */
   async close(): Promise<void> {
     clearTimeout(this.#timer);
     await this.#opening;
@@ -87,7 +88,7 @@ export class StartDoor {
     this.#tls?.close();
   }
 
-  /** With `starting`, nothing is wrong so far. */
+  /** `starting` in the body means that nothing is wrong so far. */
   #answer(): Answer {
     const body = {
       code: 'KVD_UNAVAILABLE',
@@ -105,7 +106,7 @@ export class StartDoor {
   }
 }
 
-/** Null: it has no port, or only the data directory knows it. */
+/** Returns null if the replica has no port, or if its address is stored only in the data directory. */
 function placeOf({ listen, address }: KvdOptions): HostPort | null {
   if (listen !== null) return listen;
   return address === null || address === NO_ADDRESS ? null : parseAddress(address);

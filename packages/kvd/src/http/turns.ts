@@ -1,9 +1,9 @@
 /**
- * Lets long answers take turns.
+ * Fair (round-robin) scheduling of long, streaming responses.
  *
- * Rule: in each turn of the event loop only one of all long answers begins or sends its next piece.
- * Why: the answer to a fast client goes on without a pause. Some dozens of them would keep a leader from
- *   leading.
+ * Rule: in each iteration of the event loop, only one streaming response starts or sends its next chunk.
+ * Why: a response to a fast client would otherwise never yield. A few dozen of them would starve a leader of the time
+ *   it needs to lead.
  */
 const waiting: (() => void)[] = [];
 

@@ -1,15 +1,15 @@
 /**
- * GET /v1/watch sends the changes of a range as server-sent events, until the client ends it. The data of an
- * event is the line that `kvctl watch` prints. The id is the revision up to which everything was sent, so a
- * client that comes back with Last-Event-ID misses nothing. When a revision has several events, only the last
- * one has the id. After a break in the middle all of them come again.
+ * GET /v1/watch streams the changes of a range as server-sent events until the client disconnects. The data of an event
+ * is the line that `kvctl watch` prints. The event id is the revision up to which everything has been sent, so a client
+ * that reconnects with Last-Event-ID misses nothing. When a revision has several events, only the last one has the id,
+ * so after a disconnect in the middle all of them are sent again.
  *
- * Progress marks say how far everything was sent while nothing happens. They are comments with an id. Some
- * clients, as the package eventsource, only take an id from an event. Clients that accept text/event-stream
- * by name therefore get events of the type `progress`.
+ * Progress notifications report how far everything has been sent while no changes occur. They are comments with an id.
+ * Some clients, such as the package eventsource, take an id only from an event, so clients that explicitly accept
+ * text/event-stream get events of type `progress`.
  *
- * What the replica refuses before anything was sent is an ordinary error. A later end is an event of the type
- * `ended`.
+ * If the replica rejects the watch before anything is sent, the response is an ordinary error. If the watch ends later,
+ * an event of type `ended` is sent.
  */
 import type { ServerResponse } from 'node:http';
 import {
@@ -29,10 +29,10 @@ import type { Call } from './call.js';
 import { lastEventIdOf } from './query.js';
 import { dropWhenStalled, errorAnswer, EVENT_STREAM_HEADERS, jsonAnswer } from './respond.js';
 
-/** Each watch counts as a request under way. Most places are kept for other requests. */
+/** Each watch counts as an in-flight request. Most of that capacity is left for other requests. */
 const STREAMS_MAX = 512;
 
-/** Every stream is a sink of its own with one watch. */
+/** Every stream is its own sink, with a single watch. */
 const WATCH_ID = 1;
 
 type EventsMessage = Extract<WatchMessage, { type: 'events' }>;
@@ -49,7 +49,10 @@ export class WatchStreams {
     this.#open = new Shares(streamsMax);
   }
 
-  /** Counts an answer that has no end. @throws KvdError KVD_OVERLOADED: there are too many */
+  /**
+   * Counts an endless response against the stream limit.
+   * @throws KvdError KVD_OVERLOADED if there are too many
+   */
   enter({ token, response }: Call): void {
     if (!this.#open.hasRoom(token))
       throw new KvdError('KVD_OVERLOADED', `more than ${this.#open.max} watches over HTTP at once`);
@@ -57,8 +60,9 @@ export class WatchStreams {
   }
 
   /**
-   * Resolves with the first changes in the range; without any when nobody can tell any more, or when the client is gone.
-   * @throws KvdError the watch was refused, or ended
+   * Resolves with the first changes in the range. Resolves with none if they have been compacted, or if the client has
+   * disconnected.
+   * @throws KvdError if the watch was rejected or ended
    */
   async change({ token, response }: Call, watched: WatchRequest): Promise<readonly KvEvent[]> {
     let sink: WatchSink | null = null;
@@ -82,7 +86,7 @@ export class WatchStreams {
     }
   }
 
-  /** Answers until either end closes the stream. */
+  /** Streams events until either side closes the stream. */
   serve(call: Call, reads: ReadLog | null = null): void {
     const request = readWatch(call);
     this.enter(call);
@@ -105,7 +109,7 @@ class WatchStream implements WatchSink {
     this.#marksAreEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
   }
 
-  /** The bytes that wait in the response and in the socket. */
+  /** The bytes buffered in the response and in the socket. */
   get bufferedBytes(): number {
     return this.#response.writableLength;
   }
@@ -178,7 +182,7 @@ function readWatch(call: Call): WatchRequest {
   }
   const asked = query.wholeNumber('from_revision') ?? 0;
   const previous = query.flag('previous');
-  // A client that comes back repeats its query and says here how far it got.
+  // A client that reconnects repeats its query, and reports in this header how far it got.
   const lastEventId = lastEventIdOf(call.request);
   return { ...range, fromRevision: lastEventId === undefined ? asked : lastEventId + 1, previous };
 }

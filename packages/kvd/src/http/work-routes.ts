@@ -1,9 +1,10 @@
 /**
- * Doing jobs over HTTP. Who takes a job is a worker with room for one (JOBS.md), whose key belongs to a lease. A claim
- * names the job's claim and that lease.
+ * The HTTP routes for workers: taking jobs by long poll, and reporting on them. Each take request registers a worker
+ * with a concurrency of one (JOBS.md), whose key is attached to a lease. The `claim` string combines the job's claim
+ * and that lease.
  *
- * Rule: a worker has room only while its request waits.
- * Why: nobody would hear of a job that it got later, and that would cost the job an attempt.
+ * Rule: a worker's concurrency is above zero only while its request is waiting.
+ * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
  */
 import {
   afterFailure,
@@ -33,7 +34,10 @@ import { type Answer, jsonAnswer } from './respond.js';
 
 const TTL_MS = 30_000;
 
-/** POST …/take[?wait_ms=N][&ttl_ms=N]: the next job with a claim, or 204. Its worker is gone after ttl_ms. */
+/**
+ * POST …/take[?wait_ms=N][&ttl_ms=N]: returns the next job with a claim, or 204. The worker's lease expires after
+ * ttl_ms.
+ */
 export async function take(queue: QueueCall): Promise<Answer> {
   const query = queue.query('wait_ms', 'ttl_ms');
   const untilMs = performance.now() + (query.wholeNumber('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
@@ -59,7 +63,10 @@ export async function take(queue: QueueCall): Promise<Answer> {
   return { status: 204, headers: {}, body: '' };
 }
 
-/** Has room until there is a job, the time is over, or the client is gone. The lease has its whole time afterwards. */
+/**
+ * Long poll: accepts one job until it is dispatched, the wait times out, or the client disconnects. Afterward the lease
+ * has its full TTL.
+ */
 async function nextJob(
   queue: QueueCall,
   lease: number,
@@ -76,7 +83,7 @@ async function nextJob(
   let after = made.type === 'txn' ? made.revision - 1 : 0;
   while (performance.now() < untilMs && !queue.call.response.destroyed) {
     const timeoutMs = Math.max(1, Math.ceil(Math.min(untilMs - performance.now(), ttlMs / 3)));
-    // After an error, too, the worker must say that it has no room.
+    // Even after an error, the worker must reset its concurrency to zero.
     const page = await queue.ask({ ...worker, after, timeoutMs, consistency: 'stale' }).catch(() => null);
     if (page === null || page.jobs.length > 0 || page.next === WORKER_GONE) break;
     if (page.next !== null) await renew();
@@ -89,13 +96,13 @@ async function nextJob(
   return (await queue.ask({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
 }
 
-/** A record that somebody has spoilt by hand has no attempts. */
+/** A record that was corrupted by a manual edit is treated as having no attempts. */
 function recordOf({ record }: StoredJob): JobRecord {
   const fields = (parseRecordJson(Buffer.from(record).toString()) ?? {}) as JobRecord;
   return hasValidOptions(fields) ? fields : { data: null, attempts: 0, backoffMs: 0 };
 }
 
-/** Ends the worker's hold on the job. False: it has lost the job before. */
+/** Releases the worker's claim on the job. Returns false if the worker had already lost it. */
 function leave(queue: QueueCall, { id, claim }: StoredJob, leaving: Leaving): Promise<boolean> {
   const { keys } = queue;
   const { to, ...options } = leaving;
@@ -107,7 +114,10 @@ interface Held {
   readonly lease: number;
 }
 
-/** The job of a request with a claim. An attempt whose time is over fails here. @throws KvdError KVD_LOCK_LOST */
+/**
+ * Returns the job that the request's claim refers to. An attempt that has timed out is failed here.
+ * @throws KvdError KVD_LOCK_LOST
+ */
 async function heldJob(queue: QueueCall, query = queue.query('claim')): Promise<Held> {
   const given = query.bytes('claim')?.toString() ?? '';
   const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(given) ?? [];
@@ -131,19 +141,19 @@ const lost = ({ id }: QueueCall): KvdError =>
 
 async function end(queue: QueueCall, { job, lease }: Held, leaving: Leaving): Promise<Answer> {
   if (!(await leave(queue, job, leaving))) throw lost(queue);
-  // If this fails, the lease ends with its time.
+  // If this fails, the lease expires with its TTL.
   void queue.change({ type: 'lease-revoke', lease }).catch(() => undefined);
   return jsonAnswer(200, { id: job.id, state: leaving.to });
 }
 
-/** POST …/ID/finish?claim=C with the result. */
+/** POST …/ID/finish?claim=C. The body is the result. */
 export async function finish(queue: QueueCall): Promise<Answer> {
   const value = await queue.body();
   const held = await heldJob(queue);
   return end(queue, held, { to: 'done', value, keepMs: recordOf(held.job).keepMs ?? 0 });
 }
 
-/** POST …/ID/fail?claim=C with the error. */
+/** POST …/ID/fail?claim=C. The body is the error. */
 export async function fail(queue: QueueCall): Promise<Answer> {
   const body = (await queue.body()) ?? 'it failed';
   const held = await heldJob(queue);
@@ -159,13 +169,16 @@ export async function keepAlive(queue: QueueCall): Promise<Answer> {
   );
 }
 
-/** POST …/ID/progress?claim=C: what `get` shows of a job that runs. */
+/** POST …/ID/progress?claim=C: sets the progress that `get` shows for a running job. */
 export async function progress(queue: QueueCall): Promise<Answer> {
   const json = writeJson((await queue.body()) ?? null, 'progress');
   return storeProgress(queue, (await heldJob(queue)).job, json);
 }
 
-/** POST …/ID/step?claim=C&name=N with its result. The first result of a step stays; later attempts get it with the job. */
+/**
+ * POST …/ID/step?claim=C&name=N. The body is the step's result. The first stored result wins, and later attempts
+ * receive it with the job.
+ */
 export async function step(queue: QueueCall): Promise<Answer> {
   const query = queue.query('claim', 'name');
   const name = query.bytes('name')?.toString();

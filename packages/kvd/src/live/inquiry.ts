@@ -1,8 +1,8 @@
-/** Asks the daemons of all other members a question, and waits a moment for their answers. */
+/** Scatter-gather: sends a query to the daemons of all other members, and waits briefly for their responses. */
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../clock.js';
 
-/** What messages of both kinds are called. */
+/** The message topics of the request (`asked`) and of the response (`told`). */
 interface Topics {
   readonly asked: string;
   readonly told: string;
@@ -24,7 +24,7 @@ export class Inquiry<Question extends object, Answer extends object> {
   readonly #waiting = new Map<number, Waiting<Answer>>();
   #questions = 0;
 
-  /** @param answer returns the answer of this replica when another one asks */
+  /** @param answer computes this replica's response to another replica's query */
   constructor(
     replica: Pick<ReplicaApi, 'status' | 'tellOwner'>,
     clock: Clock,
@@ -37,7 +37,7 @@ export class Inquiry<Question extends object, Answer extends object> {
     this.#answer = answer;
   }
 
-  /** Returns the answers by member. Those that do not answer soon are missing. */
+  /** Returns the responses by member. Members that do not respond in time are omitted. */
   ask(question: Question): Promise<ReadonlyMap<number, Answer>> {
     this.#questions += 1;
     const id = this.#questions;
@@ -59,7 +59,7 @@ export class Inquiry<Question extends object, Answer extends object> {
     });
   }
 
-  /** Called when a message came from the daemon of another replica. */
+  /** Handles a message from the daemon of another replica. */
   onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic === this.#topics.asked) {
       const question = JSON.parse(Buffer.from(body).toString()) as Question & { readonly id: number };

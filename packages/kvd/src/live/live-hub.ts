@@ -1,14 +1,14 @@
 /**
- * Lets people watch the replicas at work. A watcher asks one replica. That one asks the others, every few
- * seconds, to tell it of their work for the next seconds. So a replica records and sends nothing unless it was
- * asked lately.
+ * The publish/subscribe hub behind the live view of replica activity. A watcher connects to one replica. That replica
+ * subscribes to the activity of the others, and keeps renewing the subscriptions, which expire after a few seconds. So
+ * a replica records and sends nothing unless it has had a subscriber recently.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Fields } from '../basics.js';
 import type { Clock, Timer } from '../clock.js';
 import type { WorkRecorder } from './work-recorder.js';
 
-/** Takes the events. It must not block, and may drop what it cannot send. */
+/** Receives the events. It must not block, and may drop what it cannot send. */
 export interface LiveSink {
   tell(event: string, json: string): void;
   end(code: string, message: string): void;
@@ -19,27 +19,27 @@ interface LiveMeans {
   readonly recorder: WorkRecorder;
   readonly clock: Clock;
   readonly nowMs: () => number;
-  /** The event `replica` without its first fields, as of now. */
+  /** Returns the current contents of the `replica` event, without its leading fields. */
   readonly describe: () => Fields;
 }
 
 const STEPS_MS = 100;
 const STATUS_MS = 1_000;
-/** Time for which a replica tells its steps after it was asked once. */
+/** How long a replica keeps publishing its steps after one subscribe message. */
 const ASKED_MS = 3_500;
 /** A replica counts as silent when nothing has come from it for this long. */
 const SILENT_MS = 2_500;
 const ASK = 'watch';
-/** The events that a replica tells of itself. They go to watchers unchanged. */
+/** The events that a replica publishes about itself. They are forwarded to watchers unchanged. */
 const TOLD: ReadonlySet<string> = new Set(['replica', 'steps', 'elections', 'lost']);
 const NEWLINE = 10;
 
 export class LiveHub {
   readonly #means: LiveMeans;
   readonly #sinks = new Set<LiveSink>();
-  /** When each replica was last heard, or first asked. */
+  /** When each replica was last heard from, or first subscribed to. */
   readonly #heardMs = new Map<number, number>();
-  /** The replicas that want to know of our work, and until when. */
+  /** The replicas that have subscribed to our activity, and when each subscription expires. */
   readonly #askers = new Map<number, number>();
   #stepsTimer: Timer | null = null;
   #statusTimer: Timer | null = null;
@@ -64,7 +64,7 @@ export class LiveHub {
     this.#sinks.delete(sink);
   }
 
-  /** Called when a message came from the daemon of another replica. */
+  /** Handles a message from the daemon of another replica. */
   onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic === ASK) {
       const isNew = !this.#isWatched;
@@ -86,7 +86,7 @@ export class LiveHub {
     if (this.#isWatched) this.onSteps();
   }
 
-  /** Called when the recorder has steps. They are told together a little later. */
+  /** Called when the recorder has new steps. They are published in a batch shortly afterward. */
   readonly onSteps = (): void => {
     this.#stepsTimer ??= this.#means.clock.after(STEPS_MS, () => {
       this.#stepsTimer = null;
@@ -111,7 +111,9 @@ export class LiveHub {
     return this.#sinks.size > 0 || this.#askers.size > 0;
   }
 
-  /** Tells the state of this replica, and asks the others for theirs, as long as anybody watches. */
+  /**
+   * Publishes this replica's status and renews the subscriptions to the others. Repeats as long as there are watchers.
+   */
   #tellAll(): void {
     const { recorder, clock, nowMs } = this.#means;
     this.#statusTimer?.cancel();
@@ -148,7 +150,7 @@ export class LiveHub {
       this.#tell('lost', JSON.stringify({ replica: this.#means.replica.status().id, count: lost }));
   }
 
-  /** @param always tell it even if nothing important has changed since the last time */
+  /** @param always publish even if nothing important has changed since the last time */
   #tellOwnStatus(always: boolean): void {
     const status = this.#means.replica.status();
     const important = importantOf(status);
@@ -166,7 +168,7 @@ export class LiveHub {
   }
 }
 
-/** The fields whose change is told at once. All others are told once a second. */
+/** The fields whose changes are published immediately. All others are published once a second. */
 function importantOf({
   role,
   reason,

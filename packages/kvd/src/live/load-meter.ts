@@ -1,14 +1,12 @@
-/**
- * Measures how much of its machine this process uses, for the console. Nothing is measured while nobody asks.
- */
+/** Measures the resource usage of this process, for the console. Measurements are taken only on demand. */
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { freeBytes } from '../storage/storage-guard.js';
 
-// Measures how many bytes the files of a directory have, now and then and in the background.
+// Measures the total size of the files in a directory, periodically and in the background.
 
-/** A directory may have thousands of files. */
+/** The minimum time between measurements, since a directory may have thousands of files. */
 const FRESH_MS = 10_000;
 
 export class DirectorySize {
@@ -20,7 +18,7 @@ export class DirectorySize {
     this.#path = path;
   }
 
-  /** The size that was measured last; 0 before the first time. */
+  /** Returns the last measured size, or 0 before the first measurement. */
   read(nowMs: number): number {
     if (nowMs - this.#measuredAtMs >= FRESH_MS) {
       this.#measuredAtMs = nowMs;
@@ -48,20 +46,20 @@ export class DirectorySize {
 }
 
 export interface Load {
-  /** Share of one core that was used since the last reading. */
+  /** The fraction of one core used since the last reading. */
   readonly cpu: number;
   readonly residentBytes: number;
   readonly diskFreeBytes: number;
   readonly dataBytes: number;
   readonly requestsPerSecond: number;
   /**
-   * The mean time of the log's latest writes. If the present write takes longer already, its time. 0: there was
-   * none lately.
+   * The mean duration of recent log writes, or the elapsed time of the current write if that is already longer. 0 if
+   * there was no recent write.
    */
   readonly syncMs: number;
 }
 
-/** Only writes of this long ago or less count. */
+/** Writes older than this are not counted. */
 const LATELY_MS = 10_000;
 
 export class LoadMeter {
@@ -77,7 +75,7 @@ export class LoadMeter {
   #syncMs = 0;
   #syncAtMs = 0;
 
-  /** @param requests how many requests have been answered so far */
+  /** @param requests returns the number of requests answered so far */
   constructor(directory: string, requests: () => number) {
     this.#directory = directory;
     this.#requests = requests;

@@ -1,6 +1,4 @@
-/**
- * Joins what several replicas remember of slots: all times are on one clock, and no step comes before its cause.
- */
+/** Merges the slot timelines of several replicas: puts all times on one clock, so that no step precedes its cause. */
 import { type SlotStage, StepOrder, type ToldStep } from '@kvd/replica';
 import { turnOfLongAnswers } from '../http/turns.js';
 import type { Told } from './slot-inquiry.js';
@@ -8,7 +6,7 @@ import { STAGES } from './slot-times.js';
 
 interface AskedSlot {
   readonly slot: number;
-  /** `counter.replica`. Null: it is not known. */
+  /** `counter.replica`, or null if unknown. */
   readonly ballot: string | null;
 }
 
@@ -26,11 +24,12 @@ interface StageStep extends ToldStep {
   readonly index: number;
 }
 
-/** Steps that are ordered in one turn. */
+/** The number of steps ordered per iteration of the event loop. */
 const PIECE = 1_000;
 
 /**
- * The stage before each stage on the same replica. It holds even if the replica's clock was set back in between.
+ * The stage that precedes each stage on the same replica. This order holds even if the replica's clock was set back in
+ * between.
  */
 const BEFORE: Readonly<Record<SlotStage, SlotStage>> = {
   arrived: 'arrived',
@@ -41,7 +40,7 @@ const BEFORE: Readonly<Record<SlotStage, SlotStage>> = {
   applied: 'chosen',
 };
 
-/** @param answers what each replica remembers of the slots, in their order */
+/** @param answers each replica's recorded times, in the order of `slots` */
 export async function onOneClock(slots: readonly AskedSlot[], answers: readonly Told[]): Promise<Told[]> {
   const memories = answers.map(
     ({ times, ...rest }): Memory => ({ ...rest, times: times?.map((row) => row && { ...row }) ?? null }),
@@ -67,7 +66,7 @@ export async function onOneClock(slots: readonly AskedSlot[], answers: readonly 
   return memories;
 }
 
-/** The replica that proposed the slot's value; 0: no replica remembers. */
+/** Returns the replica that proposed the slot's value, or 0 if no replica has a record of that. */
 function leaderOf(ballot: string | null, memories: readonly Memory[], index: number): number {
   if (ballot !== null) return Number(ballot.split('.')[1]);
   const proposals = memories.flatMap(({ id, times }) => {
@@ -78,13 +77,13 @@ function leaderOf(ballot: string | null, memories: readonly Memory[], index: num
 }
 
 /**
- * Replicas do not answer at the same moment, so one may report steps whose causes another one did not know
- * yet. Removes such steps.
+ * Replicas do not respond at the same moment, so one may report steps whose causes another had not yet recorded.
+ * Removes such steps.
  */
 function leaveOutNews(memories: readonly Memory[], leader: number, index: number): void {
   const rowOf = (id: number): Row | null => memories.find((one) => one.id === id)?.times?.[index] ?? null;
   const row = rowOf(leader);
-  // The leader was restarted, and remembers less than has happened.
+  // The leader has restarted, so its record is incomplete.
   if (row === null || row.proposed === null) return;
   const votes = memories.find(({ id }) => id === leader)?.votes[index] ?? [];
   const isAhead = votes
@@ -108,7 +107,7 @@ function stepsOf({ id, times, votes }: Memory, slot: number, leader: number, ind
     const at = Math.max(toldMs, when[BEFORE[type]] ?? 0);
     when[type] = at;
     const step = { type, at, replica: id, slot, index };
-    // Leaves out what an earlier leader proposed: the others accepted another value last.
+    // Do not link a proposal of an earlier leader: the others last accepted a different value.
     if (type === 'proposed' && id !== leader) return [step];
     const counted = type === 'chosen' ? votes[index] : null;
     return [{ ...step, ballot: `0.${leader}`, ...(counted && { votes: counted }) }];

@@ -1,4 +1,4 @@
-/** Tells what all replicas remember of the last hour: their requests, their disks, and what went wrong. */
+/** Collects the last hour's statistics from all replicas for GET /v1/hour: requests, disk usage and incidents. */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Clock } from '../clock.js';
 import { Hour, type HourJson, type HourRow, type HourSources, ROWS } from '../metrics/hour.js';
@@ -17,14 +17,14 @@ interface Told extends HourJson {
 }
 
 const TOPICS = { asked: 'hour-asked', told: 'hour-told' };
-/** Each replica tells the others its rows, so that they outlive it. */
+/** Each replica sends its rows to the others, so that they survive its failure. */
 const ROW_TOPIC = 'hour-row';
 const LOOK_MS = 1_000;
-/** For this long everybody gets the same answer, since each new one costs all replicas some work. */
+/** The response is cached for this long, since computing a new one costs every replica some work. */
 const FRESH_MS = 2_000;
-/** The findings of kvctl and the console use the same limit. */
+/** The diagnostics of kvctl and the console use the same threshold. */
 const SLOW_DISK_MS = 200;
-/** A short stall is no problem to remember. */
+/** A short stall is not recorded as an incident. */
 const SLOW_LOOKS = 5;
 
 export class PastHour {
@@ -44,7 +44,7 @@ export class PastHour {
     this.#others = new Inquiry(sources.replica, sources.clock, TOPICS, () => this.#own);
   }
 
-  /** Called with every tick. */
+  /** Called on every tick. */
   look(dueMs: number): void {
     this.#sinceMs += dueMs;
     if (this.#sinceMs < LOOK_MS) return;
@@ -53,8 +53,8 @@ export class PastHour {
   }
 
   /**
-   * Looks at once instead of after the pause. Also called when the leader has changed, since most clusters
-   * have a new one within a second.
+   * Takes a sample now instead of waiting for the interval. Also called when the leader changes, since most clusters
+   * elect a new one within a second.
    */
   onChange(): void {
     this.#sinceMs = 0;
@@ -82,7 +82,7 @@ export class PastHour {
     this.#rowsOfOthers.set(from, [...(this.#rowsOfOthers.get(from) ?? []), row].slice(-ROWS));
   }
 
-  /** The answer of GET /v1/hour. Replicas that do not answer soon are missing. */
+  /** The response of GET /v1/hour. Replicas that do not respond in time are omitted. */
   json(): Promise<object> {
     const atMs = this.#sources.nowMs();
     if (this.#told === null || Math.abs(atMs - this.#told.atMs) >= FRESH_MS)
@@ -93,7 +93,7 @@ export class PastHour {
   async #ask(): Promise<object> {
     const all = new Map(await this.#others.ask({}));
     all.set(this.#sources.replica.status().id, this.#own);
-    // What a replica answered before it died or was started again.
+    // The rows for requests that a replica served before it died or restarted.
     const lostRows = [...this.#rowsOfOthers].flatMap(([id, rows]) =>
       rows.filter(({ at }) => at < (all.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
     );
@@ -109,17 +109,17 @@ function silentIn({ id: self, members }: ReplicaStatus): readonly number[] {
   return members.filter(({ id, connected }) => id !== self && !connected).map(({ id }) => id);
 }
 
-// Remembers what went wrong, as this replica saw it, for those who come after the event.
+// The incident history as this replica observed it, for diagnosis after the fact.
 
 export interface PastProblem {
-  /** `new-leader`: one replica handed over to another, and nobody had to wait. */
+  /** `new-leader`: leadership was transferred from one replica to another without an outage. */
   readonly what: 'no-leader' | 'new-leader' | 'silent' | 'full-disk' | 'slow-disk' | 'started';
-  /** Which replica it is about; 0: the cluster. */
+  /** The affected replica, or 0 for the whole cluster. */
   readonly replica: number;
   readonly at: number;
-  /** When it ended; null: it goes on. */
+  /** When it ended, or null if it is ongoing. */
   until: number | null;
-  /** Who led afterwards, and why it stood for election, if this replica knows. */
+  /** The leader afterward, and why it campaigned, if this replica knows. */
   leader?: number;
   why?: string;
 }
@@ -134,16 +134,16 @@ export interface Plight {
 }
 
 const KEPT = 200;
-/** A problem that comes back within this time counts as the same one. */
+/** A problem that recurs within this time counts as the same incident. */
 const PAUSE_MS = 5_000;
-/** A replica that has just started has not found the others yet. */
+/** A grace period after startup, during which the replica has not yet connected to the others. */
 const START_MS = 5_000;
 
 export class PastProblems {
   #all: PastProblem[] = [];
   readonly #self: number;
   readonly #startedMs: number;
-  /** 0: none was known at the last look. */
+  /** The leader at the last sample, or 0 if none was known. */
   #leader = 0;
 
   constructor(self: number, startedMs: number) {

@@ -1,7 +1,8 @@
 /**
- * Asks the other replicas now and then what time they have, how large their state is, and who reads the log. Nothing that
- * keeps data safe depends on it: a wrong clock gives wrong times in the history, the size says how long a copy of the state
- * will take, and the log is kept for an archive that may come here next.
+ * Periodically polls the other replicas for their wall-clock time, the size of their state, and their log readers. Data
+ * safety does not depend on it. The times detect clock skew, which would put wrong timestamps in the history. The size
+ * is used to estimate how long a state transfer will take. The readers determine how much log is retained for an
+ * archiver that may connect here next.
  */
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
 import type { Clock, Timer } from '../clock.js';
@@ -10,7 +11,7 @@ interface PeerFactsPorts {
   /** The replicas that are connected now. */
   readonly peers: () => readonly number[];
   readonly tellOwner: (to: number, topic: string, body: Uint8Array) => boolean;
-  /** The size of the state here. */
+  /** The size of the local state. */
   readonly stateBytes: () => number;
   readonly readers: LogReaders;
   readonly clock: Clock;
@@ -28,7 +29,7 @@ interface Answer extends Question {
 }
 
 interface Facts {
-  /** By how much the clock here is ahead. */
+  /** How far the local clock is ahead of the peer's. */
   readonly aheadMs: number;
   readonly stateBytes: number;
 }
@@ -37,7 +38,7 @@ const QUESTION = 'facts-asked';
 const ANSWER = 'facts-told';
 const FIRST_MS = 2_000;
 const PAUSE_MS = 5_000;
-/** An answer that took longer says little about the time. */
+/** A response with a longer round trip says little about the peer's clock. */
 const ROUND_TRIP_MS_MAX = 1_000;
 
 export class PeerFacts {
@@ -53,7 +54,7 @@ export class PeerFacts {
     this.#timer = this.#ports.clock.after(pauseMs, () => {
       this.#ask();
       const sizes = [...this.#known.values()].map(({ stateBytes }) => stateBytes);
-      // A size is measured in the background, after the first question about it.
+      // Poll again soon if a size is missing: it is measured in the background, after the first request for it.
       this.start(sizes.length === 0 || sizes.includes(0) ? FIRST_MS : PAUSE_MS);
     });
   }
@@ -62,7 +63,7 @@ export class PeerFacts {
     this.#timer?.cancel();
   }
 
-  /** By how much this clock is ahead of most of the cluster's. Null: nobody has answered. */
+  /** How far this clock is ahead of the cluster's median clock, or null if no peer has responded. */
   get clockOffsetMs(): number | null {
     if (this.#known.size === 0) return null;
     const sorted = [0, ...[...this.#known.values()].map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b);
@@ -71,7 +72,7 @@ export class PeerFacts {
     return Math.round(around.reduce((sum, each) => sum + each, 0) / around.length);
   }
 
-  /** 0: not known. */
+  /** Returns 0 if unknown. */
   stateBytesOf(id: number): number {
     return this.#known.get(id)?.stateBytes ?? 0;
   }

@@ -1,33 +1,33 @@
 /**
- * Asks all replicas at which times a slot reached each stage. A replica keeps the times of its latest slots only.
- * One that does not answer soon counts as silent.
+ * Collects from all replicas the times at which a slot reached each stage. A replica keeps the times of its latest
+ * slots only. One that does not respond in time is reported as silent.
  */
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../clock.js';
 import { Inquiry } from './inquiry.js';
 import { type SlotTimes, STAGES, stageTimes, type StageTimes } from './slot-times.js';
 
-/** What one replica knows about the slots in question, in their order. */
+/** One replica's data for the requested slots, in the order requested. */
 export interface Told {
   readonly id: number;
-  /** Null: it did not answer. */
+  /** Null if the replica did not respond. */
   readonly times: readonly (StageTimes | null)[] | null;
   /**
-   * The votes that the replica had counted when it found each slot chosen. Null: it did not lead then, or does
-   * not say.
+   * For each slot, the votes that the replica had counted when it saw the slot chosen. Null if it was not the leader
+   * then, or does not report them.
    */
   readonly votes: readonly (readonly number[] | null)[];
 }
 
 interface Question {
   readonly slots: readonly number[];
-  /** Asks for the slot that made this revision; 0: asks for none. */
+  /** Also looks up the slot that produced this revision, unless it is 0. */
   readonly revision: number;
 }
 
 interface Answer {
   readonly times: readonly (readonly (number | null)[] | null)[];
-  /** Missing from answers of release 0.1.0. */
+  /** Absent in responses from release 0.1.0. */
   readonly votes?: readonly (readonly number[] | null)[];
   readonly slot: number | null;
 }
@@ -60,7 +60,7 @@ export class SlotInquiry {
     });
   }
 
-  /** The slot that made a revision. Null: no replica remembers it. */
+  /** Returns the slot that produced a revision, or null if no replica has a record of it. */
   async slotOf(revision: number): Promise<number | null> {
     const own = this.#times.slotOf(revision);
     if (own !== null) return own;
@@ -69,7 +69,7 @@ export class SlotInquiry {
     return null;
   }
 
-  /** Called when a message came from the daemon of another replica. */
+  /** Handles a message from the daemon of another replica. */
   onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
     this.#others.onOwnerMessage(from, topic, body);
   }

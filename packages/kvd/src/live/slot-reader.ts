@@ -1,4 +1,4 @@
-/** Reads from the log what slots hold, without the values of keys. */
+/** Reads and summarizes the contents of slots from the log, omitting the values of keys. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
@@ -8,9 +8,9 @@ import { turnOfLongAnswers } from '../http/turns.js';
 import type { SlotTimes } from './slot-times.js';
 
 const PAGE_BYTES = 1024 * 1024;
-/** Slots that are read at once while looking for an operation, the newest first. */
+/** The number of slots read at a time when searching for an operation, newest first. */
 const PAGE_SLOTS = 256;
-/** Pause between two looks for a slot that is not in the log yet, and the most looks. */
+/** The polling interval for a slot that is not in the log yet, and the maximum number of polls. */
 const PAUSE_MS = 10;
 const PAUSES_MAX = 100;
 
@@ -24,10 +24,10 @@ export class SlotReader {
   }
 
   /**
-   * Returns what each slot holds, as far as the log still has it. A value that came from another replica may be
-   * applied before it is in the log; this waits for it.
+   * Returns the contents of each slot that is still in the log. A value received from another replica may be applied
+   * before it is written to the log; this waits for the write.
    *
-   * @param commandsMax the most commands that are told of each batch
+   * @param commandsMax the maximum number of commands reported per batch
    */
   async read(
     fromSlot: number,
@@ -38,7 +38,7 @@ export class SlotReader {
     for (let pauses = 0; pauses <= PAUSES_MAX; ) {
       const next = fromSlot + contents.size;
       if (next > throughSlot) break;
-      // Asked before the log is read, so that a write that ends meanwhile is found the next time.
+      // Check before reading the log, so that a write that completes in between is found by the next iteration.
       const isComing = this.#isBeingWritten(next);
       for await (const [slot, content] of this.#describe(next, throughSlot, commandsMax))
         contents.set(slot, content);
@@ -74,7 +74,7 @@ export class SlotReader {
     }
   }
 
-  /** Finds the slot with an operation. Null: the log has none. */
+  /** Returns the slot that contains an operation, or null if it is not in the log. */
   async slotWith(operation: string, newest: number, oldest: number): Promise<number | null> {
     if (operation === '') return null;
     for (let through = newest; through >= oldest; through -= PAGE_SLOTS) {
@@ -88,7 +88,7 @@ export class SlotReader {
     return null;
   }
 
-  /** Reads one page at a time, so that requests go on in between. */
+  /** Reads one page at a time, so that requests are served in between. */
   async *#entries(fromSlot: number, throughSlot: number): AsyncGenerator<LogEntry> {
     for (let next = fromSlot; next <= throughSlot; ) {
       const page = await readLog(this.#log, next, throughSlot, PAGE_BYTES);
@@ -102,7 +102,7 @@ export class SlotReader {
   }
 }
 
-/** Null if it is not known: a value that came from another replica is in the log without its ballot. */
+/** Returns null if the ballot is unknown: a value received from another replica is logged without its ballot. */
 function ballotText(ballot: LeaderBallot): string | null {
   return ballot.counter === 0 ? null : formatBallot(ballot);
 }

@@ -1,15 +1,15 @@
 /**
- * The times at which the latest slots reached each stage on this replica. They are always kept, so this is a flat
- * ring of numbers: a slot takes 72 bytes, a leader's some more, and an entry costs a look at the clock.
+ * Records when the latest slots reached each stage on this replica. Recording is always on, so it uses a flat ring
+ * buffer of numbers: a slot takes 72 bytes (a little more on the leader), and each record costs one clock read.
  */
 import type { SlotStage } from '@kvd/replica';
 
-/** Milliseconds by the wall clock; null: the slot did not reach the stage, or that is forgotten. */
+/** Wall-clock milliseconds, or null if the slot has not reached the stage or the record is gone. */
 export type StageTimes = Readonly<Record<SlotStage, number | null>>;
 
 const SLOTS_KEPT = 16_384;
 const WIDTH = 9;
-/** The place of each stage in a row. The first place holds the slot's number. */
+/** The column of each stage in a row. Column 0 holds the slot number. */
 const PLACES: Readonly<Record<SlotStage, number>> = {
   arrived: 8,
   proposed: 1,
@@ -28,7 +28,7 @@ export class SlotTimes {
   /** For each row, the votes that this replica had counted when the slot was chosen. */
   readonly #votes = new Map<number, readonly number[]>();
 
-  /** @param revision the state's, once the slot is applied */
+  /** @param revision the state's revision after the slot is applied */
   mark(stage: SlotStage, slot: number, atMs: number, revision?: number): void {
     const row = this.#rowFor(slot);
     // A later leader proposes the slot again. That does not change when it was chosen.
@@ -40,7 +40,7 @@ export class SlotTimes {
     if (revision !== undefined) this.#rows[row + REVISION] = revision + 1;
   }
 
-  /** Null: the slot is not in the ring. */
+  /** Returns null if the slot is not in the ring buffer. */
   timesOf(slot: number): StageTimes | null {
     const row = this.#find(slot);
     if (row === null) return null;
@@ -51,45 +51,45 @@ export class SlotTimes {
     this.#votes.set(this.#rowFor(slot), votes);
   }
 
-  /** The votes that this replica counted; null: it counted none, or does not remember. */
+  /** The votes that this replica counted, or null if it counted none or no longer has the record. */
   votesOf(slot: number): readonly number[] | null {
     const row = this.#find(slot);
     return row === null ? null : (this.#votes.get(row) ?? null);
   }
 
-  /** The revision of the state after the slot; null: not known. */
+  /** The state's revision after the slot, or null if unknown. */
   revisionOf(slot: number): number | null {
     const row = this.#find(slot);
     const kept = row === null ? 0 : (this.#rows[row + REVISION] ?? 0);
     return kept === 0 ? null : kept - 1;
   }
 
-  /** The last revision that the slot made. Null: it made none, or that is not known. */
+  /** The last revision that the slot produced, or null if it produced none or that is unknown. */
   revisionMadeIn(slot: number): number | null {
     const revision = this.revisionOf(slot);
     return revision === this.revisionOf(slot - 1) || revision === 0 ? null : revision;
   }
 
-  /** The highest slot that reached any stage; 0: none. */
+  /** The highest slot that has reached any stage, or 0 if there is none. */
   get newest(): number {
     let newest = 0;
     for (let row = 0; row < this.#rows.length; row += WIDTH) newest = Math.max(newest, this.#rows[row] ?? 0);
     return newest;
   }
 
-  /** The slot that made a revision. Null: it is not known. */
+  /** The slot that produced a revision, or null if unknown. */
   slotOf(revision: number): number | null {
     let found: number | null = null;
     for (let row = 0; row < this.#rows.length; row += WIDTH) {
       const slot = this.#rows[row] ?? 0;
       if ((this.#rows[row + REVISION] ?? 0) > revision && (found === null || slot < found)) found = slot;
     }
-    // The revisions of a slot begin after that of the slot before.
+    // A slot's revisions begin after the last revision of the previous slot.
     const before = found === null ? null : this.revisionOf(found - 1);
     return before !== null && before < revision ? found : null;
   }
 
-  /** Returns what `decide` said when it was first asked about this slot. */
+  /** Returns the sampling decision for a slot. `decide` is called only the first time. */
   isSampled(slot: number, decide: () => boolean): boolean {
     const place = this.#rowFor(slot) + SAMPLED;
     if (this.#rows[place] === 0) this.#rows[place] = decide() ? 1 : 2;

@@ -1,11 +1,11 @@
 /**
- * The wall clock in milliseconds with fractions, so that the steps of replicas on one machine can be put in
- * order. It follows the system's clock when that is set, or when the machine has slept.
+ * A wall clock with sub-millisecond resolution, so that the steps of replicas on one machine can be ordered. It follows
+ * the system clock when that is set, or after the machine has been suspended.
  */
 import { performance } from 'node:perf_hooks';
 
 export interface Clocks {
-  /** Whole milliseconds. */
+  /** Integer milliseconds. */
   readonly wallMs: () => number;
   readonly steadyMs: () => number;
 }
@@ -26,8 +26,8 @@ export class WallClock {
   }
 
   /**
-   * Compares the clocks; to be called now and then. The system's clock is read between two readings of the steady
-   * one. If the process had to wait in between, the readings are far apart, and change little.
+   * Resynchronizes with the system clock; call it periodically. The system clock is read between two readings of the
+   * monotonic clock. If the process was paused in between, the readings are far apart and cause little correction.
    */
   look(): void {
     const beforeMs = this.#clocks.steadyMs();

@@ -1,14 +1,15 @@
 /**
- * Gathers the steps of this replica while somebody watches, and always the times of the latest slots.
+ * Records this replica's protocol steps while the live view has watchers. The stage times of the latest slots are
+ * always recorded.
  *
- * Under load it tells of some requests and slots only, but every step of these. So if a slot lacks the step
+ * Under load it samples only some requests and slots, but records every step of those. So if a slot lacks the step
  * `durable`, it is not on disk; the step was not dropped.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/replica';
 import { SlotTimes } from './slot-times.js';
 
-/** The most requests and steps that are told between two calls of take(). */
+/** The maximum numbers of requests and steps recorded between two calls of take(). */
 interface RecorderLimits {
   readonly requests: number;
   readonly slots: number;
@@ -16,7 +17,7 @@ interface RecorderLimits {
   readonly steps: number;
 }
 
-/** The steps of elections. The latest are always kept, so that those who begin to watch later see them. */
+/** The steps of elections. The latest are always kept, so that watchers who connect later see them. */
 const ELECTION: ReadonlySet<Step['type']> = new Set(['probing', 'preparing', 'promised', 'leading']);
 const ELECTION_STEPS_KEPT = 32;
 
@@ -24,15 +25,15 @@ const LIMITS: RecorderLimits = { requests: 20, slots: 32, steps: 1_000 };
 
 interface Taken {
   readonly steps: readonly JsonFields[];
-  /** Requests, and steps of slots, that were left out. */
+  /** The number of requests, and of steps of slots, that were dropped. */
   readonly lost: number;
 }
 
 export interface Leadership {
-  /** 0: none is known. */
+  /** 0 if no leader is known. */
   readonly leader: number;
   readonly since: number;
-  /** Why the leader stood for election. Empty: only the leader knows. */
+  /** Why the leader campaigned. Empty on other replicas, since only the leader knows. */
   readonly why: string;
 }
 
@@ -54,7 +55,7 @@ export class WorkRecorder implements Recorder {
   #stride = 1;
   #slotsSeen = 0;
 
-  /** @param onNews called when there is something to take for the first time since take() */
+  /** @param onNews called when the first new data becomes available after take() */
   constructor(replicaId: number, nowMs: () => number, onNews: () => void, limits = LIMITS) {
     this.#replicaId = replicaId;
     this.#nowMs = nowMs;

@@ -1,4 +1,7 @@
-/** Links to single replicas that were cut on purpose. Each mends by itself, whoever cut it may be gone by then. */
+/**
+ * Injected network partitions: links to individual replicas that were cut on purpose. Each link heals automatically,
+ * because the client that cut it may be gone by then.
+ */
 import type { ReplicaId } from '@kvd/paxos';
 import type { PeerMesh } from '@kvd/transport';
 import type { Clock, Timer } from '../clock.js';
@@ -6,7 +9,7 @@ import type { Clock, Timer } from '../clock.js';
 export class Cuts {
   readonly #mesh: Pick<PeerMesh, 'cutPeers'>;
   readonly #clock: Clock;
-  /** The timer that mends each link. */
+  /** The timer that heals each link. */
   readonly #timers = new Map<ReplicaId, Timer>();
 
   constructor(mesh: Pick<PeerMesh, 'cutPeers'>, clock: Clock) {
@@ -14,7 +17,7 @@ export class Cuts {
     this.#clock = clock;
   }
 
-  /** Cuts the links to these replicas for `ms` from now on, also if they are cut already. */
+  /** Cuts the links to these replicas for `ms` from now, even if they are already cut. */
   cut(ids: readonly ReplicaId[], ms: number): void {
     for (const id of ids) {
       this.#timers.get(id)?.cancel();

@@ -1,7 +1,6 @@
 /**
- * The cluster on this machine that this replica belongs to, as `kvctl cluster` knows it: its processes can be
- * killed, started, paused, wiped and cut off. kvctl does it all, in a process of its own that runs while
- * somebody asks for something.
+ * Controls the local cluster, managed by `kvctl cluster`, that this replica belongs to: its processes can be killed,
+ * started, paused, wiped and partitioned. kvctl does the work, in a separate process that is started on demand.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
@@ -12,7 +11,7 @@ import type { Fields } from '../basics.js';
 import type { Clock, Timer } from '../clock.js';
 
 const KVCTL = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
-/** Time without a request after which the process of kvctl ends. */
+/** The idle time after which the kvctl process exits. */
 const IDLE_MS = 60_000;
 
 export class LocalCluster {
@@ -27,9 +26,9 @@ export class LocalCluster {
   }
 
   /**
-   * Lets kvctl do something. kvctl finishes it even if this replica ends meanwhile.
+   * Sends a command to kvctl, which completes it even if this replica exits in the meantime.
    *
-   * @throws KvdError when it refuses, or cannot be run
+   * @throws KvdError if kvctl rejects the command or cannot be run
    */
   ask(what: Fields): Promise<Fields> {
     this.#idle?.cancel();
@@ -50,7 +49,7 @@ export class LocalCluster {
   }
 }
 
-/** A process of `kvctl cluster control`, which takes and answers lines of JSON. */
+/** A `kvctl cluster control` process, which reads requests and writes responses as JSON lines. */
 class Control {
   hasEnded = false;
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
@@ -74,7 +73,7 @@ class Control {
     return new Promise((resolve, reject) => void this.#waiting.set(id, { resolve, reject }));
   }
 
-  /** Ends kvctl, after it has done what it was asked for. */
+  /** Makes kvctl exit once it has finished the pending commands. */
   close(): void {
     this.#child.stdin.end();
     this.#child.unref();

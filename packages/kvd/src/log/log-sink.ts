@@ -1,16 +1,16 @@
 /**
- * Writes log lines to a file descriptor whose reader may be slow or gone, or whose disk may be full. The
- * daemon must live on without its log, so writing never blocks and never fails. Lines that cannot be written
- * are dropped, and their number is logged when there is room again. pino's own destination (sonic-boom 4)
- * cannot do this: when there is no room, its flushSync() tries for ever.
+ * Writes log lines to a file descriptor whose reader may be slow or gone, or whose disk may be full. The daemon must
+ * keep running without its log, so writing never blocks and never fails. Lines that cannot be written are dropped, and
+ * their count is logged once writing succeeds again. pino's own destination (sonic-boom 4) cannot do this: when the
+ * output is full, its flushSync() retries forever.
  */
 import { write, writeSync } from 'node:fs';
 
-/** Bytes that may wait for a slow reader. Further lines are dropped. */
+/** The most bytes buffered for a slow reader. Further lines are dropped. */
 const WAITING_BYTES_MAX = 4 * 1024 * 1024;
-/** How long to wait before writing again, when the reader takes nothing. */
+/** The delay before retrying a write when the reader is not consuming. */
 const RETRY_MS = 100;
-/** How long the end of the process waits for the reader. */
+/** How long an exiting process waits for the reader. */
 const FLUSH_MS = 500;
 const FLUSH_RETRY_MS = 5;
 const NEWLINE = 0x0a;
@@ -27,7 +27,7 @@ export class LogSink {
   /** True when the last write ended in the middle of a line. */
   #isInLine = false;
 
-  /** @param onRoom called when there is room again after lines were dropped */
+  /** @param onRoom called when writing succeeds again after lines were dropped */
   constructor(fd: number, onRoom: (dropped: number) => void) {
     this.#fd = fd;
     this.#onRoom = onRoom;
@@ -45,8 +45,8 @@ export class LogSink {
   }
 
   /**
-   * Writes what still waits, before the process ends. It gives up soon when the reader takes nothing. Bytes
-   * that a thread of the pool is writing are finished by the end of the process.
+   * Writes the buffered lines before the process exits. Gives up quickly if the reader is not consuming. A write
+   * already in progress on the thread pool is completed as the process exits.
    */
   flush(): void {
     const untilMs = performance.now() + FLUSH_MS;
@@ -73,7 +73,7 @@ export class LogSink {
     const lines = this.#waiting.join('');
     this.#waiting = [];
     this.#waitingBytes = 0;
-    // Ends a line that was cut off because its rest was dropped.
+    // Terminate a partial line whose remainder was dropped.
     const isCut = this.#isInLine && this.#current === null && lines !== '';
     return Buffer.from(isCut ? `\n${lines}` : lines);
   }
@@ -108,7 +108,7 @@ export class LogSink {
   }
 }
 
-/** True when the reader takes nothing at the moment. */
+/** True if the reader is not accepting data at the moment. */
 function isFull(error: unknown): boolean {
   return (error as NodeJS.ErrnoException).code === 'EAGAIN';
 }

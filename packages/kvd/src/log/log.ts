@@ -8,7 +8,7 @@ const STDERR = 2;
 
 export interface DaemonLog {
   readonly logger: Logger;
-  /** Writes what still waits. Call it before the process ends. */
+  /** Writes the buffered lines. Call it before the process exits. */
   flush(): void;
 }
 
@@ -34,7 +34,7 @@ export async function createLog(
   return { logger, flush: () => sink.flush() };
 }
 
-/** Pipes never block in Node.js. A terminal does after Ctrl-S, so it is opened again. */
+/** Pipes never block in Node.js. A terminal does after Ctrl-S, so it is reopened in non-blocking mode. */
 function stderrThatNeverBlocks(): number {
   if (!process.stderr.isTTY) return STDERR;
   try {

@@ -1,6 +1,6 @@
 import type { Trace } from '@kvd/replica';
 
-/** Warns in the log, and once more on stderr, for people who do not read JSON. */
+/** Logs a warning, and repeats it as plain text on stderr for users who do not read the JSON log. */
 export function warnLoudly(
   trace: Trace,
   event: string,

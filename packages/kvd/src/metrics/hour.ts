@@ -1,26 +1,29 @@
 /**
- * Remembers what this replica did in the last hour, for the charts of the console: how many requests it answered and
- * how long they took, and how full its disk was. It takes the same little memory always, and is gone at a restart.
+ * Keeps a time series of this replica's last hour for the console's charts: request counts, latencies and disk usage.
+ * It uses a small, constant amount of memory, and is lost on restart.
  */
 import type { Room } from '../storage/disk-room.js';
 import type { Tally } from './request-meter.js';
 
-/** Time that a row covers. Rows begin at multiples of it, so that those of several replicas can be added up. */
+/**
+ * The interval that one row covers. Rows are aligned to multiples of it, so that rows of several replicas can be
+ * summed.
+ */
 const SPAN_MS = 15_000;
 export const ROWS = 240;
 /** Disks fill slowly. Their rows cover 14 days. */
 const DISK_SPAN_MS = 3_600_000;
 const DISK_ROWS = 336;
 
-/** What GET /v1/hour says of one replica. */
+/** One replica's part of the GET /v1/hour response. */
 export interface HourJson {
   readonly spanMs: number;
-  /** The upper bounds of `times`, which has one number more: the requests above the last bound. */
+  /** The upper bounds of the buckets in `times`, which has one extra bucket for requests above the last bound. */
   readonly boundsMs: readonly number[];
   readonly rows: readonly HourRow[];
-  /** Null: the file system does not say. */
+  /** Null if the file system does not report it. */
   readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;
-  /** When, and how many bytes were free then. */
+  /** Samples of the free disk space, with their times. */
   readonly freeBytes: readonly (readonly [atMs: number, bytes: number])[];
 }
 
@@ -29,7 +32,7 @@ export interface HourRow {
   readonly changes: number;
   readonly reads: number;
   readonly failed: number;
-  /** How many of both took how long. */
+  /** The latency histogram of writes and reads together. */
   readonly times: readonly number[];
 }
 
@@ -41,7 +44,7 @@ export interface HourSources {
 
 export class Hour {
   readonly #sources: HourSources;
-  /** For each row its number since 1970, changes, reads, failures, and the times. */
+  /** For each row: its index since 1970, the counts of writes, reads and failures, and the latency buckets. */
   readonly #rows: Float64Array;
   readonly #width: number;
   readonly #disk = new Float64Array(DISK_ROWS * 2);
@@ -57,7 +60,7 @@ export class Hour {
     this.#noteDisk(sources.nowMs());
   }
 
-  /** Called with every tick. Returns true when a row was finished. */
+  /** Called on every tick. Returns true if a row was completed. */
   look(): boolean {
     const nowMs = this.#sources.nowMs();
     const row = Math.floor(nowMs / SPAN_MS);
@@ -105,7 +108,7 @@ export class Hour {
     this.#before = now;
   }
 
-  /** Notes the first look of each hour. */
+  /** Records the first sample of each hour. */
   #noteDisk(nowMs: number): void {
     const at = (Math.floor(nowMs / DISK_SPAN_MS) % DISK_ROWS) * 2;
     if (nowMs - (this.#disk[at] ?? 0) < DISK_SPAN_MS) return;

@@ -1,8 +1,8 @@
 /**
- * Measures the delay of the event loop with the ticks of the daemon. perf_hooks.monitorEventLoopDelay has a
- * timer of its own, which would wake up an idle process.
+ * Measures event loop lag using the daemon's ticks. perf_hooks.monitorEventLoopDelay has its own timer, which would
+ * wake up an idle process.
  */
-// Not a named import: a runtime without createHistogram must get as far as the refusal in platform.ts.
+// Not a named import: a runtime without createHistogram must get as far as the platform check in platform.ts.
 import * as perfHooks from 'node:perf_hooks';
 
 const NANOSECONDS_A_MS = 1e6;
@@ -19,7 +19,7 @@ export interface LagSeconds {
 export class LoopLag {
   readonly #onLag: (seconds: number) => void;
   #lookedAtMs: number;
-  /** The delays of the present window and of the one before. */
+  /** The delays of the current window and of the previous one. */
   #current: perfHooks.RecordableHistogram = perfHooks.createHistogram();
   #before: perfHooks.RecordableHistogram = perfHooks.createHistogram();
   #windowAtMs: number;
@@ -31,7 +31,7 @@ export class LoopLag {
     this.#windowAtMs = nowMs;
   }
 
-  /** Records a delay. It is meant to be called `dueMs` after the last time. `nowMs` is performance.now(). */
+  /** Records a delay. The call was due `dueMs` after the previous one. `nowMs` is performance.now(). */
   look(dueMs: number, nowMs = performance.now()): void {
     const lateMs = Math.max(0, nowMs - this.#lookedAtMs - dueMs);
     this.#lookedAtMs = nowMs;

@@ -1,9 +1,8 @@
 /**
- * Collects the metrics that /metrics shows. Each daemon has a registry of its own, so that several can run in
- * one process. Values that change often are counted in plain numbers. Values that others know are read at
- * each scrape.
+ * The Prometheus metrics served at /metrics. Each daemon has its own registry, so that several can run in one process.
+ * Values that change often are counted in plain numbers. Values owned by other components are read at each scrape.
  *
- * The port of the etcd API has a page of its own, with the names that etcd's dashboards and alerts use.
+ * The etcd API port serves a separate page, with the names that etcd's dashboards and alerts use.
  */
 import type { ReplicaStatus } from '@kvd/replica';
 import { Counter, exponentialBuckets, Gauge, Histogram, Registry } from 'prom-client';
@@ -30,22 +29,22 @@ export interface MetricSources {
   /** The lag of the event loop in the last minute or two. */
   readonly recentLag: () => LagSeconds;
   readonly room: () => Room;
-  /** Undefined: a witness, which has none. */
+  /** Undefined on a witness, which has no keys. */
   readonly keys?: () => number;
-  /** Null: no other replica has told its time. */
+  /** Returns null if no other replica has reported its time. */
   readonly clockOffsetMs: () => number | null;
-  /** The bytes on the port of the etcd API; undefined: there is none. */
+  /** The traffic on the etcd API port, or undefined if there is no such port. */
   readonly etcdBytes: () => ByteTotals | undefined;
-  /** Undefined: without TLS. */
+  /** Undefined without TLS. */
   readonly tls?: () => TlsFacts;
 }
 
-/** A number, or readings by the values of the next label. Undefined counts as 0. */
+/** A value, or nested readings keyed by the values of the next label. Undefined counts as 0. */
 type Reading = number | boolean | undefined | { readonly [label: string]: Reading };
 
 /**
- * A metric that is read at each scrape. The names of its labels follow its own, with blanks between. It is a counter if its
- * name ends with `_total`.
+ * A metric that is read at each scrape. `names` is the metric name followed by its label names, separated by spaces. It
+ * is a counter if its name ends with `_total`.
  */
 type Row = readonly [names: string, help: string, read: (now: ReplicaStatus) => Reading];
 
@@ -82,7 +81,7 @@ export class Metrics {
   /** The status of the replica at this scrape. */
   #now: ReplicaStatus;
 
-  /** Gets the writes of the stores. */
+  /** Observes the writes of the stores. */
   readonly storage: Omit<StorageObserver, 'logWriting'> = {
     logWritten: (entries, bytes, seconds) => {
       this.#writes(seconds);
@@ -170,7 +169,7 @@ export class Metrics {
           (now) => byName(PAXOS_ROLES, (role) => now.down.includes(role)),
         ],
         ['kvd_chaos_kills_total', 'Roles killed by chaos', sources.chaosKills],
-        // No comparison with NaN is true, so what is not known raises no alert.
+        // Every comparison with NaN is false, so an unknown value raises no alert.
         [
           'kvd_clock_offset_seconds',
           "By how much this machine's clock is ahead of the others'",
@@ -334,7 +333,7 @@ export class Metrics {
     );
   }
 
-  /** `isWon`: this replica leads now, and no leader has handed over to it. */
+  /** `isWon` means that this replica is now the leader, and not through a leadership transfer. */
   leaderChanged(isWon: boolean): void {
     this.#counts.leaders += 1;
     if (isWon) this.#counts.elections += 1;
@@ -344,7 +343,7 @@ export class Metrics {
     this.#lags.observe(seconds);
   }
 
-  /** Returns the whole page of a port. */
+  /** Renders the metrics page of a port. */
   text(port: 'own' | 'etcd' = 'own'): Promise<string> {
     this.#now = this.#status();
     return (port === 'own' ? this.#own : this.#etcd).metrics();
@@ -359,7 +358,7 @@ export class Metrics {
     return new Histogram({ name, help, buckets, registers: [registry] });
   }
 
-  /** Returns what notes a time on both pages. */
+  /** Returns a function that records a duration in both registries. */
   #timings(name: string, etcdName: string, help: string): (seconds: number) => void {
     const own = this.#histogram(name, help, WRITE_BUCKETS_SECONDS);
     const etcd = this.#histogram(etcdName, help, ETCD_BUCKETS_SECONDS, this.#etcd);

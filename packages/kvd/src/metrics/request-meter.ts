@@ -1,7 +1,7 @@
 /**
- * Counts and times the requests to a replica by their type and result. It stands between every client
- * connection and the replica, so it costs only two numbers per request and no object. prom-client's own
- * histogram would sort and join label names every time.
+ * Counts and times the requests to a replica, by type and result. It sits on the hot path between every client
+ * connection and the replica, so it stores only two numbers per request and allocates no object. prom-client's own
+ * histogram would sort and join label names on every call.
  */
 import { performance } from 'node:perf_hooks';
 import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
@@ -24,14 +24,14 @@ const TYPES = [
   'revision-at',
   'cluster-version',
 ] as const satisfies Request['type'][];
-/** `refused` means that certainly nothing was done. */
+/** `refused` means that the request definitely had no effect. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;
 /** Upper bounds of the buckets, in seconds. */
 const BOUNDS_SECONDS = [
   0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1, 2, 4, 8, 16,
 ] as const;
 const TYPE_COUNT = TYPES.length;
-/** The fewest places for requests that one client has under way. */
+/** The minimum size of the table of one client's in-flight requests. */
 const PLACES_MIN = 16;
 const PLACES_MAX = 16_384;
 
@@ -42,7 +42,7 @@ type LabelName = 'type' | 'result';
 
 interface Series {
   readonly labels: Readonly<Record<LabelName, string>>;
-  /** Counts by bound, and at the end those above the last bound. */
+  /** The count of each bucket. The last one counts the requests above the last bound. */
   readonly counts: Float64Array;
   sumSeconds: number;
 }
@@ -52,17 +52,17 @@ export interface Tally {
   readonly changes: number;
   /** Reads of single keys and of ranges. */
   readonly reads: number;
-  /** Those of both that were refused, or whose outcome is unknown. */
+  /** The writes and reads that were rejected or whose outcome is unknown. */
   readonly failed: number;
   readonly boundsMs: readonly number[];
   /**
-   * For each bound, how many requests took at most that long, and longer than the bound before. The last
-   * number is for those above all bounds.
+   * The latency histogram, not cumulative: for each bound, the requests that took at most that long but longer than the
+   * previous bound. The last element counts those above all bounds.
    */
   readonly times: readonly number[];
 }
 
-/** Looks like a histogram of prom-client, but keeps its own counts. */
+/** Has the interface of a prom-client histogram, but keeps its own counts. */
 class RequestHistogram extends Histogram<LabelName> {
   readonly #series: readonly Series[] = TYPES.flatMap((type) =>
     RESULTS.map((result) => ({
@@ -133,7 +133,7 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> 
     return sumOf(this.histogram.times());
   }
 
-  /** How many changes were answered without a known outcome. */
+  /** The number of writes that were answered with an unknown outcome. */
   get undecided(): number {
     return sumOf(this.histogram.times(['mutate'], ['unknown']));
   }
@@ -168,7 +168,7 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> 
   }
 }
 
-/** Reads the time once for everything in one turn, because a frame brings many requests. */
+/** Reads the time only once per turn of the event loop, because one frame carries many requests. */
 class TurnClock {
   #now = 0;
   readonly #forget = (): void => {
@@ -184,15 +184,12 @@ class TurnClock {
   }
 }
 
-/**
- * Times the requests of one client. Their numbers are consecutive, so the low bits of a number give its
- * place.
- */
+/** Times the requests of one client. Request ids are consecutive, so the low bits of an id serve as its table index. */
 class TimedSink implements ReplySink {
   readonly #sink: ReplySink;
   readonly #histogram: RequestHistogram;
   readonly #clock: TurnClock;
-  /** The request id + 1 in each place. 0: free. */
+  /** The request id + 1 at each index, or 0 if the entry is free. */
   #ids = new Float64Array(PLACES_MIN);
   /** Microseconds at arrival * TYPE_COUNT + type. */
   #began = new Float64Array(PLACES_MIN);
@@ -235,7 +232,10 @@ class TimedSink implements ReplySink {
     this.#began[place] = began;
   }
 
-  /** Doubles the places until there is one for `requestId`. At the limit an older request is not timed. */
+  /**
+   * Doubles the table until the entry for `requestId` is free. At the maximum size, an older request goes untimed
+   * instead.
+   */
   #makeRoom(requestId: number): void {
     while (this.#ids.length < PLACES_MAX && this.#ids[requestId & (this.#ids.length - 1)] !== 0) {
       const ids = this.#ids;

@@ -1,29 +1,32 @@
 /**
- * Measures how slow this replica is: how long synced writes of its log take, and how long its event loop
- * stalls, as one number of milliseconds. The replica tells it to the leader, and a slow leader hands over to
- * a faster replica. What is too slow is decided there.
+ * Measures how slow this replica is, as a single number of milliseconds that covers the latency of synced log writes
+ * and event loop stalls. The replica reports it to the leader, and a slow leader transfers leadership to a faster
+ * replica. The leader decides what is too slow.
  */
 import { performance } from 'node:perf_hooks';
 
-/** A measurement of this age counts a third of a new one. */
+/**
+ * The time constant of the exponential moving average: a measurement of this age has about a third of the weight of a
+ * new one.
+ */
 const MEMORY_MS = 2_000;
 /** How long a stall of the event loop is remembered. */
 const STALL_MEMORY_MS = 1_000;
-/** Timers are always a little late. Less than this is no stall. */
+/** Timers always fire a little late. A delay below this is not a stall. */
 const STALL_MIN_MS = 1;
 const TELL_MS = 200;
 
 /**
  * Computes the slowness from times that its caller measures.
  *
- * Stalls are not measured with perf_hooks.monitorEventLoopDelay. That must be reset to forget old ones, and
- * misses a stall that begins between the reset and its next sample.
+ * Stalls are not measured with perf_hooks.monitorEventLoopDelay, which must be reset to forget old stalls, and misses a
+ * stall that begins between the reset and its next sample.
  */
 export class Slowness {
   #averageMs = 0;
   /** When the average was last updated. */
   #averagedAtMs: number;
-  /** The start of the write under way, or null. */
+  /** The start time of the write in flight, or null. */
   #beganAtMs: number | null = null;
   #lookedAtMs: number;
   #stalls: { readonly atMs: number; readonly ms: number }[] = [];
@@ -38,8 +41,8 @@ export class Slowness {
   }
 
   /**
-   * Each write is weighted by the time since the last one, so that a burst of writes counts no more than it
-   * lasts.
+   * Each write is weighted by the time since the previous one, so that a burst of writes counts only in proportion to
+   * its duration.
    */
   writeEnded(nowMs: number): void {
     if (this.#beganAtMs === null) return;
@@ -50,10 +53,7 @@ export class Slowness {
     this.#beganAtMs = null;
   }
 
-  /**
-   * Finds stalls. It is meant to be called `dueMs` after the last time. Any further delay is a stall of the
-   * event loop.
-   */
+  /** Detects stalls. The call was due `dueMs` after the previous one; any further delay is an event loop stall. */
   look(nowMs: number, dueMs: number): void {
     const ms = nowMs - this.#lookedAtMs - dueMs;
     this.#lookedAtMs = nowMs;
@@ -64,8 +64,8 @@ export class Slowness {
   }
 
   /**
-   * Returns the largest of three times: the average write, which fades without new writes; the write under
-   * way, because a disk that hangs ends none; and the longest remembered stall.
+   * Returns the largest of three durations: the average write latency, which decays without new writes; the age of the
+   * write in flight, because a hung disk completes none; and the longest recent stall.
    */
   read(nowMs: number): number {
     const averageMs = this.#averageMs * Math.exp(-(nowMs - this.#averagedAtMs) / MEMORY_MS);
@@ -75,8 +75,8 @@ export class Slowness {
 }
 
 /**
- * Calls `tell` with the slowness several times a second. It runs with the ticks of the daemon, because a
- * timer of its own would wake up the process.
+ * Calls `tell` with the slowness several times a second. It is driven by the daemon's ticks, because a timer of its own
+ * would wake up the process.
  */
 export class SlownessMeter {
   readonly #slowness = new Slowness(performance.now());
@@ -87,7 +87,7 @@ export class SlownessMeter {
     this.#tell = tell;
   }
 
-  /** Looks at the slowness. It is meant to be called `dueMs` after the last time. */
+  /** Samples the slowness. The call was due `dueMs` after the previous one. */
   look(dueMs: number): void {
     const nowMs = performance.now();
     this.#slowness.look(nowMs, dueMs);

@@ -1,4 +1,4 @@
-/** Adds up the bytes that Node.js counts on sockets, also on closed ones. */
+/** Sums the byte counters that Node.js keeps on sockets, including sockets that have closed. */
 import type { Socket } from 'node:net';
 
 export interface ByteTotals {

@@ -1,42 +1,47 @@
 /**
- * The open connections on all ports of a replica: whose they are, and which one makes room for a new one.
+ * Connection limits and eviction. Tracks the open connections on all ports of a replica and their owners, and decides
+ * which one is evicted for a new one.
  *
- * Rule: a connection is kept once its other end has identified itself, up to a share for each token. When a port is
- * full, one beyond its token's share ends, or else the oldest one of a stranger. Strangers have few in all. Why the
- * oldest: clients and replicas identify themselves within a round trip or two, so an old one is the least likely to be
- * one of theirs.
+ * Rule: a connection is protected from eviction once it has authenticated, up to a quota per token. When a port is
+ *   full, a connection beyond its token's quota is evicted, or else the oldest unauthenticated one. Unauthenticated
+ *   connections also have a low overall limit.
+ * Why the oldest: clients and replicas authenticate within a round trip or two, so an old unauthenticated connection is
+ *   the least likely to be theirs.
  */
 import type { Socket } from 'node:net';
 import { NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
 import { Shares } from '../basics.js';
 
-/** How much of a port one token may keep. On top are the reserve of hasRoomFor() and places for new connections. */
+/**
+ * The fraction of a port's connections that one token may hold. The rest is the reserve of hasRoomFor() and headroom
+ * for new connections.
+ */
 const KEPT_SHARE = 0.85;
-/** With TLS each takes about 20 KB. Above this number, those end that are older than YOUNG_MS. */
+/** With TLS, each connection takes about 20 KB. Above this number, those older than `YOUNG_MS` are evicted. */
 const STRANGERS_MAX = 1_024;
 const YOUNG_MS = 1_000;
 const LOOK_MS = 1_000;
-/** A token that has ended keeps its connections for this long, so that its clients are told why. */
+/** The connections of a revoked or expired token stay open this long, so that its clients receive the error. */
 const FAREWELL_MS = 5_000;
 
 class Port {
   open = 0;
 
-  /** The connections beyond the share of their token. */
+  /** The connections beyond their token's quota. */
   readonly surplus = new Set<Connection>();
 
   constructor(readonly kept: Shares) {}
 }
 
 interface Connection {
-  /** As it was accepted. With TLS, several objects stand for one connection. */
+  /** The socket as accepted. With TLS, several socket objects represent one connection. */
   readonly socket: Socket;
   readonly ends: string;
   readonly port: Port;
   readonly sinceMs: number;
-  /** Null: the other end is a stranger. */
+  /** Null while the connection is unauthenticated. */
   owner: TokenId | null;
-  /** Ends its count among the kept ones. Null: it is not kept. */
+  /** Releases the connection's share of the quota. Null if the connection is not protected from eviction. */
   giveBack: (() => void) | null;
   isOpen: boolean;
 }
@@ -48,15 +53,15 @@ export class Connections {
   readonly #byEnds = new Map<string, Connection>();
   readonly #bySocket = new WeakMap<Socket, Connection>();
   readonly #ports = new Map<number, Port>();
-  /** The oldest first. */
+  /** Oldest first. */
   readonly #strangers = new Set<Connection>();
-  /** When each owner's token was last valid, as far as was known here. */
+  /** When each owner's token was last known here to be valid. */
   #validMs: ReadonlyMap<TokenId, number> = new Map();
   #timer: NodeJS.Timeout | null = null;
 
   /**
-   * @param max how many each port may have
-   * @param onEnded called for each connection that makes room for another
+   * @param max the connection limit of each port
+   * @param onEnded called for each evicted connection
    */
   constructor(max: number, onEnded: () => void = () => undefined, strangersMax = STRANGERS_MAX) {
     this.#max = max;
@@ -64,7 +69,10 @@ export class Connections {
     this.#strangersMax = strangersMax;
   }
 
-  /** How many each port should accept: some more, which end at once. */
+  /**
+   * The number of connections that each port should accept: slightly above the limit, since the excess is evicted
+   * immediately.
+   */
   get acceptedMax(): number {
     return this.#max + Math.ceil(this.#max / 32);
   }
@@ -73,7 +81,7 @@ export class Connections {
     return this.#strangers.size;
   }
 
-  /** From now on the connections of a token end some seconds after it. */
+  /** Starts the periodic sweep, which closes a token's connections a few seconds after the token becomes invalid. */
   start(isValid: (token: TokenId) => boolean): void {
     this.#timer = setInterval(() => {
       this.endRevoked(isValid, performance.now());
@@ -85,7 +93,7 @@ export class Connections {
     if (this.#timer !== null) clearInterval(this.#timer);
   }
 
-  /** A connection was accepted. A server may tell of the same one again. */
+  /** Registers an accepted connection. A server may report the same one more than once. */
   add(socket: Socket): void {
     const ends = endsOf(socket);
     if (this.#byEnds.has(ends)) return;
@@ -101,8 +109,8 @@ export class Connections {
   }
 
   /**
-   * Called when the other end has shown a valid token, or that it is a replica (OWN_TOKEN). Where everybody may do
-   * everything, any message will do.
+   * Marks a connection as authenticated, with a valid token or as a replica (OWN_TOKEN). When authentication is
+   * disabled, any message suffices.
    */
   know(socket: Socket, token: TokenId): void {
     const connection = this.#bySocket.get(socket) ?? this.#byEnds.get(endsOf(socket));
@@ -116,7 +124,9 @@ export class Connections {
     else port.surplus.add(connection);
   }
 
-  /** The state here may not know a new token yet. So only those end that were valid before. */
+  /**
+   * The local state may not know a new token yet, so this closes only the connections of tokens that were valid before.
+   */
   endRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
     const validMs = new Map<TokenId, number>();
     for (const connection of this.#byEnds.values()) {
@@ -169,7 +179,7 @@ export class Connections {
     this.#byEnds.delete(connection.ends);
   }
 
-  /** It counts for nobody any more. */
+  /** Removes the connection from all quotas and eviction lists. */
   #release(connection: Connection): void {
     this.#strangers.delete(connection);
     connection.port.surplus.delete(connection);

@@ -1,4 +1,4 @@
-/** Tells whether strangers can use a replica, or read its data. */
+/** Security warnings: determines whether unauthenticated clients can use a replica or read its data. */
 import { lookup } from 'node:dns/promises';
 import { statSync } from 'node:fs';
 import { isIP, isIPv6 } from 'node:net';
@@ -6,7 +6,7 @@ import { formatAddress, type HostPort, parseAddress, type PeerAddress } from '..
 import type { TlsSettings } from '../tls/certificates.js';
 import { isLocalhost, isLoopback } from './loopback.js';
 
-/** Returns a warning about the address that a replica is bound to, or an empty text. */
+/** Returns a warning about the address that a replica is bound to, or an empty string. */
 export function exposureOf(
   bound: HostPort,
   tls: Pick<TlsSettings, 'mode' | 'clients'> | null,
@@ -32,15 +32,15 @@ export function exposureOf(
   return '';
 }
 
-/** Returns a warning if all users of the machine can get into the directory, or an empty text. */
+/** Returns a warning if the directory is accessible to all users of the machine, or an empty string. */
 export function whyOpenToAll(directory: string): string {
   const mode = statSync(directory).mode & 0o777;
   if ((mode & 0o007) === 0) return '';
   return `${directory} has mode ${mode.toString(8)}, so all users of this machine can read the data: run chmod 700 on it`;
 }
 
-// Finds replicas that only their own machine can reach. Debian gives a machine's own name the address
-// 127.0.1.1. A replica that listens under that name is ready, but no other machine can connect to it.
+// Detects replicas that only their own machine can reach. Debian maps a machine's own host name to 127.0.1.1. A replica
+// that listens on that name is ready, but no other machine can connect to it.
 
 /**
  * Returns the warning, or null. `asked` is the address to bind, `bound` the IP address that it resolved to.

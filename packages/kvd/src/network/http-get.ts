@@ -15,12 +15,12 @@ export interface HttpAnswer {
   readonly text: string;
 }
 
-/** The other end speaks no TLS, or its certificate is bad. */
+/** The server does not support TLS, or its certificate is invalid. */
 export class NoTlsError extends Error {}
 
 /**
- * `timeoutMs` begins once `address` (HOST:PORT) is looked up. `tls`: null for a request without TLS.
- * @throws Error when there is no whole answer in time; NoTlsError when TLS was the reason
+ * `timeoutMs` starts after the DNS lookup of `address` (HOST:PORT). `tls` is null for a request without TLS.
+ * @throws Error if no complete response arrives in time; NoTlsError if TLS was the cause
  */
 export function httpGet(
   address: string,

@@ -1,6 +1,6 @@
 /**
- * Asks other replicas which cluster they belong to, and who its members are. The answers only say which replicas to
- * talk to. The members themselves are in the log.
+ * Cluster discovery: asks other replicas which cluster they belong to and who its members are. The responses only
+ * determine which replicas to connect to. The authoritative membership is in the log.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorMessage, foundingMembers, namesMembers } from '@kvd/protocol';
@@ -14,7 +14,7 @@ import * as v from 'valibot';
 const ANSWER_MS_MAX = 2_000;
 const BACK_OFF_MIN_MS = 100;
 const BACK_OFF_MAX_MS = 5_000;
-/** How long somebody is looked for who knows the members of today. All machines may just be starting. */
+/** How long to look for a replica that knows the current membership. All machines may be starting at the same time. */
 const MEMBERS_MS_MAX = 10_000;
 
 /** The fields of GET /v1/status that are needed. */
@@ -34,7 +34,7 @@ const STATUS = v.object({
 
 export interface Cluster {
   readonly clusterId: string;
-  /** Does the replica that answered know a leader with a quorum? */
+  /** Whether the responding replica knows a leader with a quorum. */
   readonly ready: boolean;
   readonly members: readonly (PeerAddress & {
     readonly incarnation: string;
@@ -43,7 +43,7 @@ export interface Cluster {
   })[];
 }
 
-/** Asks until a replica knows the cluster. Each obstacle is logged once. */
+/** Polls until some replica knows the cluster. Each distinct problem is logged once. */
 export async function findCluster(
   addresses: readonly string[],
   trace: Trace,
@@ -55,7 +55,8 @@ export async function findCluster(
 }
 
 /**
- * Are these the members now? Asks all but this replica, which was away. False also if nobody knows it in time.
+ * Whether `peers` are the current members. Queries all replicas except this one, which has been offline. Also returns
+ * false if none of them can say in time.
  */
 export async function areMembers(
   peers: readonly Founder[],
@@ -75,7 +76,7 @@ export async function areMembers(
   return isSo === true;
 }
 
-/** Asks again and again, until `judge` makes something of the answer. Null: it did not in time. */
+/** Polls with exponential backoff until `judge` returns a result for the response. Returns null on timeout. */
 async function askUntil<T>(
   addresses: readonly string[],
   trace: Trace,
@@ -99,8 +100,8 @@ async function askUntil<T>(
 }
 
 /**
- * Asks all at once. Null when nobody knows the cluster, or when they belong to different ones. `tell` gets every
- * reason.
+ * Queries all addresses in parallel. Returns null if none knows the cluster, or if they belong to different clusters.
+ * `tell` receives every problem.
  */
 export async function askAll(
   addresses: readonly string[],
@@ -125,7 +126,7 @@ export async function askAll(
   return clusters.find(({ ready }) => ready) ?? clusters[0] ?? null;
 }
 
-/** @throws Error when it does not know the cluster */
+/** @throws Error if the replica does not know the cluster */
 export async function ask(address: string, certificates: Certificates | null): Promise<Cluster> {
   const { status, text } = await getStatus(address, certificates);
   if (status !== 200) throw new Error(`answered with status ${status}: ${text.trim().slice(0, 200)}`);
@@ -136,7 +137,7 @@ export async function ask(address: string, certificates: Certificates | null): P
   return parsed.output;
 }
 
-/** Asks by TLS first, and without it only where connections without it are taken, too. */
+/** Tries TLS first, and falls back to plaintext only if this replica also accepts connections without TLS. */
 async function getStatus(address: string, certificates: Certificates | null): Promise<HttpAnswer> {
   const get = (tls = certificates?.dialNamed() ?? null): Promise<HttpAnswer> =>
     httpGet(address, '/v1/status', ANSWER_MS_MAX, tls);
@@ -156,17 +157,19 @@ function parseJson(text: string): unknown {
   }
 }
 
-// Notices that this replica founded a cluster of its own while it is a member of another one. That happens when a single
-// replica founded a cluster that has grown since, loses its disk, and is started with --peers before the others are back:
-// it cannot know of them. They find it under their member's number and address.
+// Detects that this replica has founded its own cluster although it is a member of another. That happens when a single
+// replica founded a cluster that has since grown, loses its disk, and is started with --peers before the others are
+// back, so it cannot know about them. They then find it at their member's id and address.
 //
-// Rule: it gives way only if it is alone in its cluster, and if the other one has a leader and lacks this member.
-// Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must stop nobody.
+// Rule: it yields only if it is the sole member of its cluster, and the other cluster has a leader and is missing this
+//   member.
+// Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must not be able to stop
+//   a replica.
 
 interface RivalPorts {
   status(): ReplicaStatus;
   readonly certificates: Certificates | null;
-  /** Called once this replica has to give way. */
+  /** Called when this replica has to yield to the other cluster. */
   giveWay(cluster: Cluster): void;
 }
 
@@ -175,7 +178,7 @@ export class Rival {
 
   constructor(private readonly ports: RivalPorts) {}
 
-  /** A replica of another cluster has dialled this one as its member. */
+  /** Called when a replica of another cluster has connected to this one as one of its members. */
   async onDialled({ address, clusterId }: PeerSaid): Promise<void> {
     const { id, members } = this.ports.status();
     if (this.#isAsked || members.length !== 1) return;

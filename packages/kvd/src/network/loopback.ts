@@ -1,4 +1,4 @@
-/** Addresses that only this machine can reach: IPv4, the same written as IPv6, and ::1 with any zeros. */
+/** Matches loopback addresses: IPv4, IPv4-mapped IPv6, and ::1 with any number of zeros. */
 const LOOPBACK = /^(::ffff:)?127\.|^[0:]*:0*1$/i;
 
 /** `ip` is an IP address, without brackets. */
@@ -6,7 +6,7 @@ export function isLoopback(ip: string): boolean {
   return LOOPBACK.test(ip);
 }
 
-/** True for names that always lead to this machine (RFC 6761, 6.3). */
+/** True for names that always resolve to this machine (RFC 6761, 6.3). */
 export function isLocalhost(name: string): boolean {
   return /(^|\.)localhost$/i.test(name);
 }

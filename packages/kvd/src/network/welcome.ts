@@ -1,12 +1,12 @@
 /**
- * Builds the message that tells a client which replicas to ask. It is sent when a client connects, and whenever
- * it changes.
+ * Builds the welcome message, which gives a client the members and the leader. It is sent when a client connects, and
+ * whenever it changes.
  */
 import { PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { PeerAddress } from '../options/addresses.js';
 
-/** `firstPeers` are named while the members are not known yet. */
+/** `firstPeers` are listed until the members are known. */
 export function welcomeOf(status: ReplicaStatus, firstPeers: readonly PeerAddress[]): Welcome {
   const { id, clusterId, leader, members } = status;
   const known = members.length > 0 ? members : firstPeers;

@@ -22,8 +22,8 @@ export interface Founder extends PeerAddress {
 }
 
 /**
- * The address of a replica that opens no port, as one inside a program may. RFC 2606 keeps the name from ever being
- * that of a host.
+ * The placeholder address of a replica that opens no port, as an embedded one may. RFC 2606 reserves the name, so no
+ * host can ever have it.
  */
 export const NO_ADDRESS = 'none.invalid:1';
 
@@ -54,8 +54,8 @@ export function formatAddress({ host, port }: HostPort): string {
 }
 
 /**
- * Returns why no client can connect to an address, as the end of a sentence. Null: clients can connect. The
- * parser accepts such addresses, because data directories of earlier versions may contain them.
+ * Returns why no client can connect to an address, as the end of a sentence, or null if clients can. The parser accepts
+ * such addresses, because data directories of earlier versions may contain them.
  */
 export function whyUnreachable(address: string): string | null {
   const { host } = parseAddress(address);
@@ -67,7 +67,7 @@ export function whyUnreachable(address: string): string | null {
     : `"${host}" is not a host name`;
 }
 
-/** True for an address that means all interfaces. A socket can listen there, nobody can connect to it. */
+/** True for a wildcard address (all interfaces), which can be listened on but not connected to. */
 export function isUnspecified(where: HostPort): boolean {
   const url = `http://${formatAddress(where)}/`;
   return URL.canParse(url) && ['0.0.0.0', '[::]'].includes(new URL(url).hostname);

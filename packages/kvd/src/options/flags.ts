@@ -1,4 +1,4 @@
-/** Reads the flags of the command line, and prints --help. option-table.ts defines the options. */
+/** Parses the command-line flags and prints --help. The options are defined in option-table.ts. */
 import { nearest } from '@kvd/protocol';
 import type { Argv } from 'yargs';
 import { badUsage } from '../exit-codes.js';
@@ -99,7 +99,7 @@ export async function readFlags(
   return flags;
 }
 
-/** `given`: the number after -f; empty: -f alone; undefined: there is no -f. */
+/** `given` is the number after -f, an empty string for a bare -f, or undefined if there is no -f. */
 function addFailRate(flags: Map<string, string>, given: unknown): void {
   if (given === undefined) return;
   if (typeof given !== 'string' || flags.has('chaos-fail-rate'))
@@ -107,14 +107,17 @@ function addFailRate(flags: Map<string, string>, given: unknown): void {
   flags.set('chaos-fail-rate', String(given || FAIL_RATE));
 }
 
-/** Hides types from the help, where all would be strings. The types of yargs lack this method. */
+/**
+ * Hides the option types in the help, where all would be shown as strings. The yargs type declarations lack this
+ * method.
+ */
 function withPlainHelp(parser: Argv): Argv {
   const { usageConfiguration } = parser as unknown as Record<string, (configuration: object) => void>;
   usageConfiguration?.call(parser, { 'hide-types': true });
   return parser;
 }
 
-/** Adds to a message of yargs which option may have been meant. */
+/** Adds a "did you mean" suggestion to a yargs error message. */
 function withMeant(message: string): string {
   const [, typed = ''] = /^Unknown arguments?: ([\w-]+)/.exec(message) ?? [];
   const meant = typed === '' ? undefined : nearest(typed, [...OPTION_NAMES, 'config']);

@@ -1,4 +1,4 @@
-/** Port 0 in the replica's own address stands for any free port. It is found before the options are read. */
+/** Resolves port 0 in the replica's own address to a free port. This happens before the options are parsed. */
 import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { listen } from '../basics.js';
@@ -11,8 +11,8 @@ interface Given {
 }
 
 /**
- * Finds the options that give this replica port 0. Returns them by name, with a free port in its place; all
- * get the same one.
+ * Finds the options that give this replica port 0, and returns them by name with a free port substituted. All get the
+ * same port.
  */
 export async function withFreePort(
   givenAs: (name: string) => Given | undefined,
@@ -31,7 +31,7 @@ export async function withFreePort(
   return found;
 }
 
-/** The port is free now, and the system gives it to nobody else for a while. */
+/** The port is free now, and the operating system will not assign it to another process for a while. */
 async function freePort(): Promise<number> {
   const server = createServer();
   const { port } = await listen(server, { port: 0 });

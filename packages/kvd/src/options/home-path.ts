@@ -10,6 +10,6 @@ import path from 'node:path';
  */
 export function expandHome(text: string): string {
   if (text !== '~' && !text.startsWith('~/')) return text;
-  // Users of containers and services may have no home. They must not be asked for one that they do not need.
+  // Container and service users may have no home directory, so it is looked up only when needed.
   return existsSync(text) ? text : path.join(homedir(), text.slice(1));
 }

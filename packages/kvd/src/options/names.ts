@@ -1,19 +1,19 @@
 /**
- * Reads names of hosts and origins of pages as browsers write them, in the headers `Host` and `Origin` and in
- * the options --allow-host and --allow-origin. Pure.
+ * Parses host names and page origins in the form that browsers use, for the `Host` and `Origin` headers and the options
+ * --allow-host and --allow-origin. Pure.
  */
 const HOST_NAME = /^[a-z0-9_]([a-z0-9_.-]*[a-z0-9_])?$/;
 
 /**
- * Returns the host of `HOST` or `HOST:PORT` in lower case, without the port and the dot of the root. IPv6
- * addresses are in brackets. Null: no URL can have this host.
+ * Returns the host of `HOST` or `HOST:PORT` in lowercase, without the port and the trailing dot. IPv6 addresses are in
+ * brackets. Returns null if it is not a valid URL host.
  */
 export function hostIn(text: string): string | null {
   if (/[\s/?#@\\]/.test(text) || !URL.canParse(`http://${text}/`)) return null;
   return new URL(`http://${text}/`).hostname.replace(/\.$/, '');
 }
 
-/** Returns SCHEME://HOST:PORT of a URL, without the default port. Null: no page has such an origin. */
+/** Returns SCHEME://HOST:PORT of a URL, omitting a default port, or null if no page can have such an origin. */
 export function originIn(text: string): string | null {
   if (!URL.canParse(text)) return null;
   const { protocol, host } = new URL(text);

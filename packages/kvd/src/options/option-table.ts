@@ -1,6 +1,6 @@
 /**
- * Defines every option of kvd: its name, its help, the allowed values and the default. Flags, environment
- * variables, the configuration file and --help all come from this table. options.ts parses them.
+ * Defines every option of kvd: its name, help text, allowed values and default. Flags, environment variables, the
+ * configuration file and --help are all derived from this table. options.ts parses them.
  */
 import {
   ALPHA_MAX,
@@ -26,7 +26,7 @@ import { expandHome } from './home-path.js';
 import { parseHostName, parseOrigin } from './names.js';
 import * as v from 'valibot';
 
-/** Wraps a parser, and refuses addresses that nobody can connect to. */
+/** Wraps a parser so that it rejects addresses that cannot be connected to. */
 function reachable<T>(
   parse: (text: string) => T,
   addressesOf: (parsed: T) => readonly string[],
@@ -45,7 +45,7 @@ const addressesOfAll = (peers: readonly { readonly address: string }[]): readonl
   peers.map(({ address }) => address);
 
 export interface OptionSpec<T = unknown> {
-  /** The help. It begins with a verb and names the unit. */
+  /** The help text. It begins with a verb and names the unit. */
   readonly describe: string;
   /** The allowed values, as the end of the sentence "--x must be …". */
   readonly allowed: string;
@@ -77,12 +77,12 @@ function integer(
   };
 }
 
-/** A switch. The flag without a value means true. */
+/** A boolean option. The flag without a value means true. */
 function onOrOff(describe: string): OptionSpec<boolean> {
   return { describe, allowed: 'true or false', kind: 'switch', schema: v.boolean(), fallback: false };
 }
 
-/** The value of an option is what `parse` returns. What it throws becomes the message of the issue. */
+/** A schema action that transforms the value with `parse`. An exception becomes the message of the validation issue. */
 function parsedBy<I, T>(parse: (given: I) => T): v.RawTransformAction<I, T> {
   return v.rawTransform<I, T>(({ dataset, addIssue, NEVER }) => {
     try {
@@ -94,7 +94,7 @@ function parsedBy<I, T>(parse: (given: I) => T): v.RawTransformAction<I, T> {
   });
 }
 
-/** An option whose text `parse` turns into T. The message of what it throws is shown. */
+/** An option whose text `parse` converts to T. If it throws, the message is shown to the user. */
 function parsed<T>(
   describe: string,
   allowed: string,
@@ -320,7 +320,7 @@ export type OptionName = keyof typeof OPTION_TABLE;
 export const OPTION_NAMES = Object.keys(OPTION_TABLE) as OptionName[];
 export type OptionValue<N extends OptionName> = v.InferOutput<(typeof OPTION_TABLE)[N]['schema']>;
 
-/** May the option be given several times? */
+/** Whether the option may be given several times. */
 export function isList(name: string): boolean {
   const table: Readonly<Record<string, OptionSpec | undefined>> = OPTION_TABLE;
   return table[name]?.kind === 'list';
@@ -332,7 +332,7 @@ function defaultText(name: OptionName): string {
   return fallback === undefined ? '' : JSON.stringify(fallback).replaceAll(/["[\]]/g, '');
 }
 
-/** The help of an option: what it does, the allowed numbers, the default. */
+/** The help text of an option: its description, allowed range and default. */
 export function helpText(name: OptionName): string {
   const { describe, allowed, otherwise }: OptionSpec = OPTION_TABLE[name];
   const [, range] = /from (.*)/.exec(allowed) ?? [];

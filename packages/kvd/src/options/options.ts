@@ -1,7 +1,6 @@
 /**
- * Reads the options of kvd. A flag takes precedence over the environment (KVD_TICK_MS), that over the
- * --config file, and that over the default. Reads no file but that of --config, and prints nothing. Every
- * error is a StartError (exit 2).
+ * Parses the options of kvd. The order of precedence is: flag, environment (KVD_TICK_MS), --config file, default. Reads
+ * no file except the --config file, and prints nothing. Every error is a StartError (exit 2).
  */
 import { readFileSync } from 'node:fs';
 import { whyImpossible } from '@kvd/paxos';
@@ -43,7 +42,7 @@ export interface ChaosSettings {
 
 export interface EtcdOptions {
   readonly listen: HostPort;
-  /** HOST:PORT for clients. */
+  /** The HOST:PORT advertised to clients. */
   readonly address: string;
 }
 
@@ -55,26 +54,26 @@ export interface KvdOptions {
    */
   readonly peers: readonly Founder[] | null;
   /**
-   * HOST:PORT of replicas to ask for the members, without this one. Null when it founds the cluster, or needs
-   * nobody to ask.
+   * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica founds the cluster
+   * or does not need discovery.
    */
   readonly join: readonly string[] | null;
-  /** The address to bind; null: this replica's own. */
+  /** The address to bind, or null for this replica's own address. */
   readonly listen: HostPort | null;
-  /** HOST:PORT of this replica as given at this start. Null: as written down earlier. */
+  /** This replica's HOST:PORT as given at this start, or null to use the stored one. */
   readonly address: string | null;
-  /** Where to serve the etcd API. Null: nowhere. */
+  /** Where to serve the etcd API, or null if it is disabled. */
   readonly etcd: EtcdOptions | null;
-  /** Addresses of other replicas that count instead of those in the log. */
+  /** Addresses of other replicas that override those in the log. */
   readonly dial: readonly PeerAddress[];
-  /** Names for requests over loopback, besides the replica's own. */
+  /** Host names accepted in requests over loopback, in addition to the replica's own. */
   readonly allowHosts: readonly string[];
   /** Origins whose pages may use this replica. */
   readonly allowOrigins: readonly string[];
-  /** Null: as written down in its data directory. */
+  /** Null means as stored in the data directory. */
   readonly witness: boolean | null;
   readonly dataDirectory: string;
-  /** Null: without TLS. */
+  /** Null without TLS. */
   readonly tls: TlsSettings | null;
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
@@ -84,7 +83,7 @@ export interface KvdOptions {
   /** 0: a majority. */
   readonly acceptQuorum: number;
   readonly alpha: number;
-  /** The values of FOUNDING_OPTIONS that this start gives. */
+  /** The FOUNDING_OPTIONS that were given explicitly at this start. */
   readonly foundingOptions: ReadonlyMap<FoundingOption, number>;
   readonly inFlightSlots: number;
   readonly batchBytes: number;
@@ -93,14 +92,14 @@ export interface KvdOptions {
   readonly history: HistoryBounds;
   readonly logLevel: OptionValue<'log-level'>;
   readonly logReads: boolean;
-  /** For tests: the data is removed when the replica ends. */
+  /** For tests: the data is deleted when the replica exits. */
   readonly ephemeral: boolean;
   readonly chaos: ChaosSettings;
   /** Null: random. */
   readonly chaosSeed: number | null;
 }
 
-/** Options that count only when a cluster is founded. */
+/** Options that take effect only when a cluster is founded. */
 const FOUNDING_OPTIONS = ['alpha', 'accept-quorum'] as const;
 type FoundingOption = (typeof FOUNDING_OPTIONS)[number];
 
@@ -109,7 +108,7 @@ export type ParsedCommandLine =
   /** For --help and --version: print the text and exit with 0. */
   | { readonly type: 'print'; readonly text: string };
 
-/** A value, and where it was found, for messages. */
+/** A raw option value, and where it came from, for error messages. */
 export interface Found {
   readonly value: unknown;
   readonly where: string;
@@ -118,7 +117,7 @@ export interface Found {
 type Values = { [N in OptionName]?: OptionValue<N> };
 
 const CONFIG_BYTES_MAX = 1024 * 1024;
-/** Defaults, unless longer times are set to less. Every tick wakes up an idle replica. */
+/** The defaults, which shrink if the longer intervals are set lower. Every tick wakes up an idle replica. */
 const HEARTBEAT_MS = 100;
 const TICK_MS = 50;
 
@@ -145,7 +144,7 @@ export async function parseCommandLine(
 }
 
 /**
- * Checks the options that `givenAs` returns by name, and adds the defaults.
+ * Validates the options that `givenAs` returns by name, and applies the defaults.
  * @throws StartError (exit 2)
  */
 export async function readOptions(givenAs: (name: string) => Found | undefined): Promise<KvdOptions> {
@@ -159,7 +158,7 @@ export async function readOptions(givenAs: (name: string) => Found | undefined):
     const foundingOption = FOUNDING_OPTIONS.find((option) => option === name);
     if (foundingOption !== undefined && found !== undefined)
       foundingOptions.set(foundingOption, required(values, foundingOption));
-    // A small --alpha alone must not be refused, so the default of --in-flight-slots follows it.
+    // A small --alpha on its own must not be rejected, so it caps the default of --in-flight-slots.
     if (name === 'in-flight-slots' && found === undefined) {
       values[name] = Math.min(required(values, name), required(values, 'alpha'));
     }
@@ -279,7 +278,7 @@ function toOptions(values: Values, foundingOptions: KvdOptions['foundingOptions'
   return options;
 }
 
-/** A part of `ms`, at most `msMax`, so that a user who shortens one time need not shorten the others. */
+/** A fraction of `ms`, capped at `msMax`, so that a user who shortens one interval need not shorten the others. */
 function partOf(ms: number, parts: number, msMax: number): number {
   return Math.max(1, Math.min(msMax, Math.floor(ms / parts)));
 }
@@ -345,7 +344,7 @@ function checkJoining({ address, listen, acceptQuorum }: KvdOptions, join: reado
   );
 }
 
-/** The address of this replica as this start gives it. --listen counts only when nothing else names it. */
+/** This replica's address as given at this start. --listen is used only if no other option specifies it. */
 function addressOf({ advertise, listen, peers, join }: Values, id: number): string | null {
   const own = peers?.find((peer) => peer.id === id);
   if (advertise !== undefined) return formatAddress(advertise);
@@ -360,7 +359,7 @@ export function addressIn(listen: HostPort | null): string | null {
   return whyUnreachable(address) === null ? address : null;
 }
 
-/** Where the replica binds all addresses, clients of the etcd API are sent to the host of its own address. */
+/** If the listener binds all interfaces, etcd clients are directed to the host of the replica's own address. */
 function etcdOf(
   { etcd: listen, 'etcd-advertise': advertise }: Values,
   replica: string | null,
@@ -375,7 +374,7 @@ function etcdOf(
 
 const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
 
-/** @throws StartError when only a part of what TLS needs is given */
+/** @throws StartError if only some of the required TLS options are given */
 function tlsOf(values: Values): TlsSettings | null {
   const { 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca, 'tls-crl': crl } = values;
   const { tls: mode = 'require', 'tls-clients': clients = 'optional' } = values;

@@ -1,18 +1,19 @@
 /**
- * Passwords that wait for the thread that hashes them. The thread takes one at a time: from each network in turn, and
- * there from each connection in turn. Of too many, those leave first whose network has sent a wrong one lately, then
- * those whose network and connection have the most. So whoever tries many passwords holds up himself and his like.
+ * A fair queue of passwords waiting for the hashing thread. The thread takes one at a time, round-robin across networks
+ * and, within a network, across connections. When the queue overflows, it sheds requests first from networks that
+ * recently sent a wrong password, then from the network and connection with the most requests. So a brute-force
+ * attacker mainly delays its own network.
  */
 import { Worker } from 'node:worker_threads';
 import { KvdError } from '@kvd/protocol';
 import { remember } from '../basics.js';
 import type { Task } from './password-thread.js';
 
-/** Who asks: an address, and a connection from there. */
+/** The client that sent a password: its address and its connection. */
 export interface Sender {
   readonly address: string;
   readonly connection: object;
-  /** Calls back once nobody waits for the answer any more. */
+  /** Registers a callback for when the result is no longer wanted. */
   readonly whenGone: (callback: () => void) => void;
 }
 
@@ -26,11 +27,11 @@ interface Job {
 type Line = Map<object, Job[]>;
 type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
 
-/** The last of them waits some six seconds. */
+/** The queue limit. The last request in a full queue waits about six seconds. */
 const WAITING_MAX = 32;
 /** How long a wrong password is remembered. */
 const SUSPECT_MS = 10 * 60_000;
-/** The built file, also when this module runs from its source. */
+/** The compiled file, even when this module runs from source. */
 const THREAD = new URL('../../dist/passwords/password-thread.js', import.meta.url);
 
 export class PasswordQueue {
@@ -38,9 +39,9 @@ export class PasswordQueue {
   #thread: Thread | null = null;
   #running: Job | null = null;
   #waiting = 0;
-  /** The networks in the order of their turns. */
+  /** The networks, in round-robin order. */
   readonly #byNetwork = new Map<string, Line>();
-  /** When a wrong password came from each network. Who guesses passwords makes way for those who do not. */
+  /** When each network last sent a wrong password. Networks that may be guessing passwords are shed first. */
   readonly #wrongMs = new Map<string, number>();
 
   constructor(createThread: () => Thread = () => new Worker(THREAD)) {
@@ -52,7 +53,10 @@ export class PasswordQueue {
     return String(await this.#do({ type: 'hash', password }, sender));
   }
 
-  /** Is this the password with the hash? Null: there is none. @throws KvdError KVD_OVERLOADED */
+  /**
+   * Whether the password matches the hash. `hash` is null if there is no stored hash.
+   * @throws KvdError KVD_OVERLOADED
+   */
   async check(password: string, hash: string | null, sender: Sender): Promise<boolean> {
     const isRight = (await this.#do({ type: 'check', password, hash }, sender)) === true;
     const network = networkOf(sender.address);
@@ -112,7 +116,7 @@ export class PasswordQueue {
     this.#thread.postMessage(job.task);
   }
 
-  /** Takes a job out, and lets others have their turns before the next one from there. */
+  /** Removes a job. Taking the first one also moves its connection and network to the back of the round-robin order. */
   #take(network: string, line: Line, connection: object, which: 'first' | 'last'): Job | undefined {
     const jobs = line.get(connection) ?? [];
     const job = which === 'first' ? jobs.shift() : jobs.pop();
@@ -151,7 +155,7 @@ function countOf(line: Line): number {
   return [...line.values()].reduce((sum, { length }) => sum + length, 0);
 }
 
-/** The entry with the highest count. Among equals, the latest: the others have waited longer. */
+/** The entry with the highest count. Ties go to the latest, because the others have waited longer. */
 function longest<Key, Value>(
   entries: ReadonlyMap<Key, Value>,
   count: (value: Value, key: Key) => number,
@@ -161,10 +165,7 @@ function longest<Key, Value>(
   );
 }
 
-/**
- * The owner of an IPv6 address usually has the whole network of its first 64 bits, so these count as one
- * sender.
- */
+/** The owner of an IPv6 address usually controls its whole /64 network, so all addresses in it count as one client. */
 export function networkOf(address: string): string {
   const groups = address.split(':');
   if (groups.length < 3 || address.includes('.')) return address;

@@ -1,24 +1,24 @@
 /**
- * The thread that hashes passwords. The event loop goes on meanwhile, and so does the pool of threads that writes the
- * log: asynchronous hashes would take turns with the writes there.
+ * The worker thread that hashes passwords. It blocks neither the event loop nor the thread pool that writes the log,
+ * where asynchronous hashing would compete with the writes.
  */
 import { randomBytes, scryptSync, timingSafeEqual } from 'node:crypto';
 import { parentPort } from 'node:worker_threads';
 
-// Hashes passwords with scrypt, slowly on purpose.
+// Hashes passwords with scrypt, which is deliberately slow.
 
 interface Cost {
-  /** Blocks of 1 KiB in memory, as a power of 2. */
+  /** The base-2 logarithm of the number of 1 KiB blocks in memory. */
   readonly ln: number;
   readonly r: number;
   readonly p: number;
 }
 
-/** 32 MiB and about 0.1 s, twice what the paper on scrypt names for logins. etcd's hashes take as long. */
+/** 32 MiB and about 0.1 s, twice what the scrypt paper recommends for logins. etcd's hashes take as long. */
 const COST: Cost = { ln: 15, r: 8, p: 1 };
 const SALT_BYTES = 16;
 const HASH_BYTES = 32;
-/** The form of a hash that the PHC string format describes. */
+/** A hash in the PHC string format. */
 const FORM = /^\$scrypt\$ln=(\d{1,2}),r=(\d{1,2}),p=(\d{1,2})\$([\w-]+)\$([\w-]+)$/;
 
 function hashPassword(password: string): string {
@@ -28,7 +28,7 @@ function hashPassword(password: string): string {
   return `$scrypt$ln=${ln},r=${r},p=${p}$${salt.toString('base64url')}$${hash.toString('base64url')}`;
 }
 
-/** Is this the password? Without a hash it takes as long, so that nobody learns which users there are. */
+/** Verifies a password. It takes just as long without a hash, so that timing does not reveal which users exist. */
 function isPassword(password: string, hash: string | null): boolean {
   const [, ln, r, p, salt = '', expected = ''] = FORM.exec(hash ?? '') ?? [];
   if (ln === undefined) {

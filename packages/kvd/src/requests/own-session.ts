@@ -1,10 +1,9 @@
 /**
- * The session of this process, for changes over HTTP without an Idempotency-Key. A change with a number in a
- * session may be sent again when its leader is gone (S8), so HTTP clients get an answer even when the leader
- * changes.
+ * This process's own session, used for HTTP writes without an Idempotency-Key. A write with a sequence number in a
+ * session can be retried safely when the leader fails (S8), so HTTP clients get a response even across a leader change.
  *
- * It is numbered as the mutations of clients are (session.ts), but it is the replica that sends it again. Nobody can ask
- * about these numbers later, so a number counts as answered when its request has ended.
+ * Writes are numbered like those of clients (session.ts), but the replica does the retrying. No client can ask about
+ * these numbers later, so a number counts as acknowledged as soon as its request has ended.
  */
 import {
   encodeCommand,
@@ -22,13 +21,13 @@ import type { Socket } from 'node:net';
 import { whenGone } from './when-gone.js';
 
 /**
- * The replicas keep all results from the lowest unanswered number on. A slow request must not use up the room
- * of the others.
+ * The replicas retain all results from the lowest unacknowledged number on. One slow request must not use up the window
+ * for the others.
  */
 const NUMBERS_MAX = SESSION_IN_FLIGHT_MAX / 2;
 /**
- * A request waits for a session only until its own time is over. The session is opened all the same, for later
- * requests.
+ * The timeout for opening a session. A request waits only until its own timeout, but the session is still opened for
+ * later requests.
  */
 const OPEN_MS = 60_000;
 
@@ -50,8 +49,8 @@ export class OwnSession {
   }
 
   /**
-   * Sends the command that `encode` makes with its number, which is done at most once. It never rejects: an
-   * error is a response. It gives up soon when `client` has hung up.
+   * Sends the command that `encode` builds with its sequence number, so that it is executed at most once. Never
+   * rejects: errors are returned as responses. Gives up shortly after `client` disconnects.
    */
   async mutate(
     timeoutMs: number,
@@ -67,7 +66,7 @@ export class OwnSession {
     const nowMs = this.#now();
     const leftMs = Math.max(1, Math.ceil(timeoutMs - Math.max(0, nowMs - beganMs)));
     const session = this.#session;
-    // The cluster has no room for another session. The command is sent without a number, and not again.
+    // The cluster is at its session limit. Send the command without a sequence number, and without retries.
     if (session === null) return this.#send(leftMs, encode(NO_ORIGIN), client);
     // A command that is too large throws here, before it gets a number.
     const command = encode(session.tell());
@@ -87,8 +86,8 @@ export class OwnSession {
   }
 
   /**
-   * Waits for a session. Returns why nothing was done, or null: there is a session, or the cluster has no
-   * room for one.
+   * Waits for a session. Returns an error response (nothing was executed), or null if a session is open or the cluster
+   * is at its session limit.
    */
   async #open(timeoutMs: number, client?: Socket): Promise<Response | null> {
     this.#opening ??= this.#askForOne();

@@ -1,7 +1,7 @@
 /**
- * Sends the requests of HTTP clients to the replica and returns promises. The replica keeps the deadlines. If
- * it never answers, the wait ends here anyway: with an unknown outcome for changes, and as unavailable for
- * reads.
+ * A promise-based interface for sending the requests of HTTP clients to the replica. The replica enforces the
+ * deadlines. If it never responds, a fallback timeout here ends the wait: with an unknown outcome for writes, and as
+ * unavailable for reads.
  */
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
 import { errorResponse, isChange, NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
@@ -12,7 +12,7 @@ import { whenGone } from './when-gone.js';
 
 const GONE = errorResponse('KVD_OUTCOME_UNKNOWN', 'the client closed the connection');
 const STOPPED = errorResponse('KVD_OUTCOME_UNKNOWN', 'this replica stopped before the answer was known');
-/** How long after its own deadline a request may still be answered. */
+/** How long after its deadline a request may still get a response. */
 const GRACE_MS = 2_000;
 
 export class Requester implements ReplySink {
@@ -21,10 +21,10 @@ export class Requester implements ReplySink {
   readonly #log: ReadLog | null;
   readonly #waiting = new Map<number, (response: Response) => void>();
   #lastId = 0;
-  /** The session for changes without an Idempotency-Key. */
+  /** The session for writes without an Idempotency-Key. */
   readonly session = new OwnSession((request, client) => this.request(request, client));
 
-  /** `token` goes with all requests, so the session is of use to this token only. */
+  /** `token` is sent with all requests, so the session is usable only by this token. */
   constructor(
     replica: Pick<ReplicaApi, 'request' | 'forgetSink'>,
     token: TokenId = NO_TOKEN,
@@ -40,8 +40,8 @@ export class Requester implements ReplySink {
   }
 
   /**
-   * Sends a request. It never rejects: an error is a response. It gives up soon when `client` has hung up
-   * (when-gone.ts). `from` is the client's address, for the log.
+   * Sends a request. Never rejects: errors are returned as responses. Gives up shortly after `client` disconnects
+   * (when-gone.ts). `from` supplies the client's address for the log.
    */
   request(request: Request, client?: Socket, from = client): Promise<Response> {
     this.#log?.onRequest(this.token, from?.remoteAddress ?? '', request);
@@ -67,7 +67,7 @@ export class Requester implements ReplySink {
     this.#waiting.get(requestId)?.(response);
   }
 
-  /** Ends all waits, because the replica has stopped. */
+  /** Fails all pending requests, because the replica has stopped. */
   close(): void {
     this.#replica.forgetSink(this);
     for (const id of this.#waiting.keys()) this.reply(id, STOPPED);

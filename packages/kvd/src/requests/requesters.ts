@@ -1,11 +1,12 @@
-/** The Requesters: one for each token, and one for requests without a token. */
+/** An LRU cache of Requesters: one per token, and one for requests without a token. */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import type { ReadLog } from '../rights/read-log.js';
 import { Requester } from './requester.js';
 
 /**
- * The most Requesters to keep, because strangers may send any number of tokens. Beyond it, idle ones are dropped.
+ * The cache is bounded because unauthenticated clients can send any number of tokens. Beyond this size, idle Requesters
+ * are evicted.
  */
 const KEPT_MAX = 1_024;
 
@@ -15,7 +16,7 @@ export class Requesters {
   readonly #byToken = new Map<TokenId, Requester>();
   readonly withoutToken: Requester;
 
-  /** `log` gets the requests of clients; null: nobody wants to know them. */
+  /** `log` is the audit log of clients' reads, or null if it is disabled. */
   constructor(replica: Pick<ReplicaApi, 'request' | 'forgetSink'>, log: ReadLog | null = null) {
     this.#replica = replica;
     this.#log = log;
@@ -26,14 +27,14 @@ export class Requesters {
     if (token === NO_TOKEN) return this.withoutToken;
     const known = this.#byToken.get(token);
     const requester = known ?? new Requester(this.#replica, token, this.#log);
-    // The map is in the order of their last use, so that #dropIdle() finds the oldest first.
+    // Keep the map in order of last use, so that #dropIdle() finds the least recently used first.
     this.#byToken.delete(token);
     this.#byToken.set(token, requester);
     if (known === undefined) this.#dropIdle();
     return requester;
   }
 
-  /** Ends all waits, because the replica has stopped. */
+  /** Fails all pending requests, because the replica has stopped. */
   close(): void {
     for (const requester of [this.withoutToken, ...this.#byToken.values()]) requester.close();
   }
@@ -41,8 +42,8 @@ export class Requesters {
   #dropIdle(): void {
     if (this.#byToken.size <= KEPT_MAX) return;
     const idle = [...this.#byToken].filter(([, requester]) => requester.isIdle);
-    // A Requester with a session is kept: a new session would take up room in the cluster, and its token is known
-    // to be valid.
+    // Prefer to keep Requesters that have a session: a new session would count against the cluster's limit, and their
+    // tokens are known to be valid.
     const [token, requester] = idle.find(([, each]) => !each.session.isOpen) ?? idle[0] ?? [];
     if (token === undefined) return;
     requester?.close();

@@ -1,13 +1,13 @@
 /**
- * Gives up requests whose client has hung up. They are still done if that is possible soon, because some
- * clients send and do not wait for an answer. But they do not wait for a leader: they would fill the memory,
- * and could later overwrite newer changes.
+ * Cancels requests whose client has disconnected. They are still executed if that is possible within a short grace
+ * period, because some clients send without waiting for a response. But they do not wait for a leader: they would fill
+ * up memory, and could later overwrite newer writes.
  */
 import type { Socket } from 'node:net';
 
 const SOON_MS = 1_000;
 
-/** Calls `giveUp` when the client has been gone for a while. Returns a function that ends this. */
+/** Calls `giveUp` after the client has been disconnected for the grace period. Returns a function that cancels this. */
 export function whenGone(client: Socket | undefined, giveUp: () => void): () => void {
   let timer: NodeJS.Timeout | undefined;
   const onClose = (): void => {

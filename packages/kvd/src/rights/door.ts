@@ -1,9 +1,10 @@
 /**
- * Judges what this process answers by itself: status, metrics, chaos, backups, and new connections. Everything
- * else is judged by the state (RIGHTS.md, "Where it is decided").
+ * Authorizes the requests that this process serves by itself: status, metrics, chaos, backups and new connections.
+ * Everything else is authorized by the state machine (RIGHTS.md, "Where it is decided").
  *
- * The state here may be behind, and a witness has none. So the leader is asked before anybody is refused, and
- * before anybody gets an admin's rights. A witness always asks. When nobody answers, what was known last counts.
+ * The local state may be stale, and a witness has none. So the leader is consulted before a request is rejected, and
+ * before admin permissions are granted. A witness always consults it. If the leader does not respond, the last known
+ * result applies.
  */
 import {
   ADMIN,
@@ -21,16 +22,16 @@ import { Shares, within } from '../basics.js';
 
 interface DoorMeans {
   readonly isWitness: boolean;
-  /** Without TLS, a cluster counts as open until the members are known. */
+  /** Without TLS, the cluster is treated as open (no authentication) until the members are known. */
   readonly hasTls: boolean;
   readonly hasLeader: () => boolean;
-  /** Judges by the state of this replica. */
+  /** Authorizes against this replica's state. */
   readonly refusalOf: (needs: readonly Need[], token: TokenId) => Refusal | null;
-  /** Was the state of this replica empty at its start? */
+  /** Whether this replica's state was empty at startup. */
   readonly isNew: boolean;
-  /** Is the replica stuck on an apply failure? Default: no. */
+  /** Whether the replica is stuck on an apply failure. Default: false. */
   readonly isStuck?: () => boolean;
-  /** Sends the leader an `auth` request with the token, which may take this long. */
+  /** Sends the leader an `auth` request with the token and the given timeout. */
   readonly ask: (token: TokenId, timeoutMs: number) => Promise<Response>;
 }
 
@@ -39,20 +40,23 @@ interface Known {
   readonly atMs: number;
 }
 
-/** A witness asks for each token once in this time. */
+/** A witness queries the leader at most once per token in this time. */
 const FRESH_MS = 1_000;
-/** Time for the leader to answer: if nobody is refused without the answer, and if somebody is. */
+/**
+ * Timeouts for the leader's response: the long one if the request would otherwise be rejected, and the short one if it
+ * would otherwise be allowed.
+ */
 const PATIENCE_MS = 1_000;
 const CONFIRMATION_MS = 200;
 /**
- * The same while nothing is known. The leader answers no replica that is not a member yet, and kvctl waits a second for
- * the status of one.
+ * The timeout while nothing is known yet. The leader does not respond to a replica that is not yet a member, and kvctl
+ * waits one second for the status of such a replica.
  */
 const FIRST_LEADER_MS = 400;
 const KNOWN_MAX = 1_000;
 /**
- * How many questions may be on their way at once: about tokens that are known here, and about all others. Strangers can
- * show any number of tokens.
+ * The limit on in-flight queries to the leader, applied separately to tokens known here to be valid and to all others.
+ * Unauthenticated clients can present any number of tokens.
  */
 const ASKING_MAX = 256;
 const TOO_MANY: Refusal = { code: 'KVD_UNAVAILABLE', message: 'too many others are being judged; try again' };
@@ -65,21 +69,25 @@ const NOT_KNOWN: Refusal = {
 
 export class Door {
   readonly #means: DoorMeans;
-  /** What the leader said of each token. Only for a witness, and for a replica that knows nothing yet. */
+  /** The leader's last response for each token. Used only on a witness, and on a replica that knows nothing yet. */
   readonly #known = new Map<TokenId, Known>();
-  /** Whether the leader said that rights are on; null: it has not said yet. Only for the same replicas. */
+  /**
+   * Whether the leader reported authentication as enabled, or null before its first response. Used only on those
+   * replicas.
+   */
   #isOn: boolean | null = null;
 
   /**
-   * True if the state here cannot tell whether rights are on. A witness has no state. A replica that began empty
-   * may belong to a guarded cluster, until it has applied what an answer of the leader depends on.
+   * True if the local state cannot tell whether authentication is enabled. A witness has no state. A replica that
+   * started empty may belong to a cluster with authentication, until it has applied everything that a response from the
+   * leader depends on.
    */
   #isBlind: boolean;
   /**
-   * The leader's last answer about clients without a token, kept apart because there may be any number of them.
+   * The leader's last response for clients without a token, cached separately because there may be any number of them.
    */
   #stranger: Known | null = null;
-  /** The questions on their way about tokens that are known here, and about all others. */
+  /** The in-flight queries about tokens known here to be valid, and about all others. */
   readonly #askingKnown = new Shares(ASKING_MAX);
   #askingOthers = 0;
 
@@ -88,21 +96,24 @@ export class Door {
     this.#isBlind = means.isWitness || (means.isNew && means.hasTls);
   }
 
-  /** Does a witness know that rights are on? */
+  /** Whether a witness knows that authentication is enabled. */
   get isOn(): boolean {
     return this.#isOn === true;
   }
 
-  /** Lets a witness know whether rights are on, before the next leader is gone. */
+  /** Makes a witness find out whether authentication is enabled while there still is a leader. */
   learn(): void {
     if (this.#means.isWitness) void this.refusalOf(ADMIN, NO_TOKEN);
   }
 
-  /** Why the token may not do something with these needs. Null, now or as the result: it may. */
+  /**
+   * Returns why the token lacks these permissions. Null, returned directly or through the promise, means that it is
+   * authorized.
+   */
   refusalOf(needs: readonly Need[], token: TokenId): Promise<Refusal | null> | null {
     if (needs.length === 0) return null;
     const { refusalOf: judgeHere } = this.#means;
-    // A stuck cluster has no leader to ask. The state then counts as it would after a restart.
+    // A stuck cluster has no leader to consult. The local state then applies, as it would after a restart.
     if (this.#isBlind && this.#means.isStuck?.() !== true)
       return this.#ask(needs, token, () => this.#remembered(needs, token));
     const here = judgeHere(needs, token);
@@ -115,27 +126,28 @@ export class Door {
     otherwise: () => Refusal | null,
   ): Promise<Refusal | null> {
     const now = otherwise();
-    // Strangers are refused here and by the leader: it is not asked again at once.
+    // Both this replica and, recently, the leader have rejected clients without a token, so do not query it again yet.
     if (now !== null && token === NO_TOKEN && isFresh(this.#stranger) && this.#stranger.report.enabled)
       return now;
     if (isFresh(this.#known.get(token))) return now;
-    // A cluster that has just been started has its first leader in a moment.
+    // Without a leader, decide locally, unless nothing is known yet: a cluster that has just started will have its
+    // first leader in a moment.
     if (!this.#means.hasLeader() && now !== NOT_KNOWN) return now;
     const isKnown = this.#isKnown(token);
     const mayAsk = isKnown ? this.#askingKnown.hasRoom(token) : this.#askingOthers < ASKING_MAX;
     if (!mayAsk) return now ?? TOO_MANY;
     const onAnswer = isKnown ? this.#askingKnown.take(token) : this.#countOther();
-    // Operators stop chaos while leaders fail, and should not wait long.
+    // Operators turn off chaos while leaders are failing, and should not have to wait long.
     const timeoutMs = now === null ? CONFIRMATION_MS : now === NOT_KNOWN ? FIRST_LEADER_MS : PATIENCE_MS;
     const response = await within(timeoutMs, this.#means.ask(token, timeoutMs)).finally(onAnswer);
-    // A member that does not know tokens keeps rights from being on.
+    // Authentication cannot be enabled while some member does not support tokens.
     if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
     if (response?.type !== 'auth') return otherwise();
     this.#keep(token, response.report);
     return judge(needs, response.report);
   }
 
-  /** Is the token valid, as far as is known here? */
+  /** Whether the token is valid, as far as this replica knows. */
   #isKnown(token: TokenId): boolean {
     if (token === NO_TOKEN) return false;
     if (this.#isBlind) return (this.#known.get(token)?.report.name ?? '') !== '';
@@ -153,20 +165,20 @@ export class Door {
       this.#isBlind = false;
       return;
     }
-    // What was said while rights were off lets nobody in once they are on.
+    // Results cached while authentication was disabled must not grant access once it is enabled.
     if (report.enabled !== this.#isOn) this.#known.clear();
     if (this.#known.size >= KNOWN_MAX) this.#forget();
     this.#known.set(token, { report, atMs: performance.now() });
     this.#isOn = report.enabled;
   }
 
-  /** Forgets the tokens that are not valid, and if there are none, all. */
+  /** Evicts the invalid tokens from the cache, or all tokens if there are no invalid ones. */
   #forget(): void {
     for (const [token, { report }] of this.#known) if (report.name === '') this.#known.delete(token);
     if (this.#known.size >= KNOWN_MAX) this.#known.clear();
   }
 
-  /** Judges by the last answer of the leader. With TLS, nothing is shown before there was one. */
+  /** Authorizes from the leader's last response. With TLS, nothing is allowed before the first response. */
   #remembered(needs: readonly Need[], token: TokenId): Refusal | null {
     const known = this.#known.get(token);
     if (known !== undefined) return judge(needs, known.report);

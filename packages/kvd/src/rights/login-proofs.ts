@@ -1,8 +1,9 @@
 /**
- * What somebody shows who has logged in: the id of his password and an end, signed by the replica where he did.
+ * Signed login tokens (login proofs), which a client presents after logging in: the id of its password and an
+ * expiration time, signed by the replica where it logged in.
  *
- * The key that signs never leaves the process, and every start makes another one. The log and the state have the public
- * keys only. So nobody who reads a backup, an archive or a disk can make a proof.
+ * The signing key never leaves the process, and each start generates a new one. The log and the state contain only the
+ * public keys. So read access to a backup, an archive or a disk is not enough to forge a login token.
  */
 import { LOGIN_KEY_BYTES, type TokenId } from '@kvd/protocol';
 import { createPublicKey, generateKeyPairSync, sign, verify } from 'node:crypto';
@@ -12,7 +13,7 @@ export const LOGIN_PREFIX = 'kvdlogin_';
 
 const ID_BYTES = 16;
 const TIME_BYTES = 6;
-/** The beginning of the public key, so that one key is tried and not all. */
+/** The length of the public key prefix in a login token, so that only one key has to be tried. */
 const HINT_BYTES = 8;
 const TOLD_BYTES = ID_BYTES + TIME_BYTES + HINT_BYTES;
 const SIGNATURE_BYTES = 64;
@@ -21,7 +22,7 @@ export class LoginSigner {
   readonly #keys = generateKeyPairSync('ed25519');
   readonly publicKey = Buffer.from(this.#keys.publicKey.export({ format: 'jwk' }).x ?? '', 'base64url');
 
-  /** Are proofs of this replica good for whoever knows these keys? */
+  /** Whether this replica's login tokens can be verified with these public keys. */
   isKnownBy(keys: Uint8Array): boolean {
     return keyWith(this.publicKey.subarray(0, HINT_BYTES), keys)?.equals(this.publicKey) === true;
   }
@@ -36,14 +37,14 @@ export class LoginSigner {
   }
 }
 
-/** Null: none of these keys has signed it. */
+/** Verifies a login token. Returns null if none of these keys signed it. */
 export function readProof(
   proof: string,
   keys: Uint8Array,
 ): { readonly login: TokenId; readonly untilMs: number } | null {
   const text = proof.slice(LOGIN_PREFIX.length);
   const bytes = Buffer.from(text, 'base64url');
-  // Other spellings of the same bytes would each be remembered.
+  // Accept only the canonical encoding: other encodings of the same bytes would each be cached.
   if (bytes.length !== TOLD_BYTES + SIGNATURE_BYTES || bytes.toString('base64url') !== text) return null;
   const told = bytes.subarray(0, TOLD_BYTES);
   const key = keyWith(told.subarray(-HINT_BYTES), keys);
@@ -51,7 +52,7 @@ export function readProof(
   return { login: told.toString('hex', 0, ID_BYTES), untilMs: told.readUIntBE(ID_BYTES, TIME_BYTES) };
 }
 
-/** The key among these that begins so. */
+/** Finds the key that starts with `hint`. */
 function keyWith(hint: Uint8Array, keys: Uint8Array): Buffer | null {
   for (let at = 0; at < keys.length; at += LOGIN_KEY_BYTES) {
     const key = Buffer.from(keys.subarray(at, at + LOGIN_KEY_BYTES));

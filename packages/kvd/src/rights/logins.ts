@@ -1,6 +1,7 @@
 /**
- * Logins with a name and a password. Who logs in gets a proof, which every replica can check: nothing is stored for
- * it. It names the id of the password (`login` in tokens.ts), so it ends with that.
+ * Login with a user name and password. A successful login returns a signed login token that every replica can verify,
+ * so nothing is stored for it. The token contains the id of the password (`login` in tokens.ts), and so becomes invalid
+ * together with that password.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import {
@@ -19,16 +20,19 @@ import { PasswordQueue, type Sender } from '../passwords/password-queue.js';
 import type { Requester } from '../requests/requester.js';
 import { LoginSigner, readProof } from './login-proofs.js';
 
-/** A proof counts for this long, and at a replica where it is used until it was not used for so long. */
+/**
+ * The lifetime of a login token. On a replica where it is in use, it expires only after being unused for this long
+ * (sliding expiration).
+ */
 const LOGIN_MS = 3_600_000;
 const ID_BYTES = 16;
 const HASH_KEY_BYTES = 32;
 const TIMEOUT_MS = 5_000;
 
-/** Strangers can show any number of proofs. */
+/** Limits concurrent queries to the leader, since unauthenticated clients can present any number of login tokens. */
 const ASKING_MAX = 64;
 
-/** Asks the leader whether rights are on, and what the token of the request may do. */
+/** Asks the leader whether authentication is enabled, and what permissions the request's token has. */
 export const WHO_AM_I = {
   type: 'auth',
   timeoutMs: TIMEOUT_MS,
@@ -36,7 +40,7 @@ export const WHO_AM_I = {
   list: false,
 } as const;
 
-/** A change of the replica itself, which is done once however often it is sent. */
+/** Builds an idempotent write of the replica itself, which is executed once however often it is sent. */
 export function onlyOnce(idempotencyKey: Uint8Array, change: Command): MutateRequest {
   const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(change) });
   return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };
@@ -56,15 +60,18 @@ interface Checked {
 }
 
 export class Logins {
-  /** Null: this replica is a witness. */
+  /** Returns null on a witness. */
   readonly #state: () => LoginState | null;
-  /** Sends requests with the rights of the replica itself. */
+  /** Sends requests with the replica's own permissions. */
   readonly #own: Pick<Requester, 'request'>;
   readonly #passwords: PasswordQueue;
   readonly #checked = new Map<string, Checked>();
-  /** A fast hash of each password that was right, by its id. The key of that hash is only here. */
+  /** A fast keyed hash (HMAC) of each verified password, by password id. Its key exists only in this process. */
   readonly #right = new Map<TokenId, Buffer>();
-  /** Checks under way, by user and password. Many clients of one user come back at once when a replica stops. */
+  /**
+   * In-flight checks by user and password, for deduplication: many clients of one user reconnect at once when a replica
+   * stops.
+   */
   readonly #underWay = new Map<string, Promise<boolean>>();
   readonly #ownKey = randomBytes(HASH_KEY_BYTES);
   readonly #signer = new LoginSigner();
@@ -81,19 +88,22 @@ export class Logins {
   }
 
   /**
-   * Returns the id of the token or user that the proof stands for, or an id that nobody has if it is not
-   * valid.
+   * Returns the id of the token or user that the login token stands for. If it is invalid, returns an id that matches
+   * no user.
    */
   idOf(proof: string): TokenId | Promise<TokenId> {
     const nobody = tokenIdOf(proof);
     const known = this.#check(proof);
     if (known !== null) return known === 'ended' ? nobody : known;
     if (this.#state() === null) return nobody;
-    // The state here may not have the key yet.
+    // The local state may not have the signing replica's public key yet.
     return this.#askAgain(proof, nobody);
   }
 
-  /** @throws KvdError nobody can tell now. A client that hears of a bad proof would log in again for nothing. */
+  /**
+   * @throws KvdError if the validity cannot be determined now. Reporting the token as invalid would make the client log
+   *   in again needlessly.
+   */
   async #askAgain(proof: string, nobody: TokenId): Promise<TokenId> {
     if (this.#asking >= ASKING_MAX)
       throw new KvdError('KVD_OVERLOADED', 'too many others are being judged; try again');
@@ -110,8 +120,8 @@ export class Logins {
   }
 
   /**
-   * A proof for the user; null: the password is wrong, or there is no such user.
-   * @throws KvdError KVD_OVERLOADED: too many others log in
+   * Returns a login token for the user, or null if the password is wrong or the user does not exist.
+   * @throws KvdError KVD_OVERLOADED if too many logins are in progress
    */
   async logIn(name: string, password: string, sender: Sender): Promise<string | null> {
     await this.#catchUp();
@@ -128,7 +138,7 @@ export class Logins {
     const what = `${name}\0${hash}\0${this.#fastHash(password).toString('hex')}`;
     const underWay = this.#underWay.get(what);
     if (underWay !== undefined) return underWay;
-    // Others may wait for it even when this client is gone.
+    // Other clients may be waiting for this check even after this one disconnects.
     const checking = this.#passwords
       .check(password, hash, { ...sender, whenGone: () => undefined })
       .finally(() => this.#underWay.delete(what));
@@ -140,7 +150,7 @@ export class Logins {
   async newPassword(password: string, sender: Sender): Promise<Password> {
     const hash = await this.#passwords.hash(password, sender);
     const login = randomBytes(ID_BYTES).toString('hex');
-    // Whoever gets a password usually logs in soon, and often at this replica.
+    // A user who has just been given a password usually logs in soon, and often on this replica.
     remember(this.#right, login, this.#fastHash(password));
     return { hash, login };
   }
@@ -174,7 +184,7 @@ export class Logins {
     return createHmac('sha256', this.#ownKey).update(password.normalize()).digest();
   }
 
-  /** Lets all replicas check what this one signs. */
+  /** Publishes this replica's public key, so that all replicas can verify what it signs. */
   async #publishKey(): Promise<void> {
     if (this.#signer.isKnownBy(this.#hasState().loginKeys)) return;
     const name = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
@@ -187,7 +197,7 @@ export class Logins {
       throw new KvdError('KVD_UNAVAILABLE', 'rights have just changed; try again');
   }
 
-  /** Returns once the state here has everything that was acknowledged before. */
+  /** Resolves once the local state contains everything that was acknowledged before the call. */
   async #catchUp(): Promise<void> {
     orThrow(await this.#own.request(WHO_AM_I));
   }
@@ -200,7 +210,7 @@ export class Logins {
   }
 }
 
-/** @throws KvdError the request was refused */
+/** @throws KvdError if the request was rejected */
 function orThrow(response: Response): void {
   const result = response.type === 'result' ? response.result : response;
   if (result.type === 'error') throw new KvdError(result.code, result.message);

@@ -1,4 +1,4 @@
-/** Finds members that anybody could pose as: tokens are worth nothing while there are any. */
+/** Finds members on which anyone could impersonate a replica. Tokens give no protection while there are any. */
 import { errorMessage } from '@kvd/protocol';
 import { isIP } from 'node:net';
 import { httpGet } from '../network/http-get.js';
@@ -9,8 +9,8 @@ import { ONLY_TLS } from '../tls/tls-port.js';
 const ANSWER_MS = 2_000;
 
 /**
- * Returns a line for each member beyond this machine that does not require TLS, or does not answer. Each is
- * asked without TLS, because only its refusal proves that it requires TLS.
+ * Returns one line for each member on another machine that does not require TLS or does not respond. Each is contacted
+ * without TLS, because only a rejection proves that it requires TLS.
  */
 export async function openMembers(
   members: readonly PeerAddress[],
@@ -24,7 +24,7 @@ export async function openMembers(
   return (await Promise.all(asked)).flat();
 }
 
-/** Says why rights protect nothing while there are such members. */
+/** The message explaining why authentication protects nothing while there are such members. */
 export function worthless(open: readonly string[]): string {
   return `tokens are worth nothing where anybody can pose as a replica: ${open.join('; ')}`;
 }

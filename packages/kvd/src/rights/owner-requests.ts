@@ -1,4 +1,7 @@
-/** Answers requests of the machine's owner for a new admin token (tokens.ts in @kvd/protocol). */
+/**
+ * Admin token recovery: serves requests for a new admin token that the machine's owner writes to a file in the data
+ * directory (tokens.ts in @kvd/protocol).
+ */
 import { readFile, writeFile } from 'node:fs/promises';
 import {
   NO_ORIGIN,
@@ -20,7 +23,7 @@ const REQUEST: v.GenericSchema<OwnerRequest> = v.object({
   id: v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/)),
 });
 
-/** Looks for requests from now on. The requester has the rights of the replica itself. */
+/** Starts polling for requests. The requester has the replica's own permissions. */
 export function answerOwner(dataDirectory: string, requester: Requester, trace: Trace): Timer {
   const file = path.join(dataDirectory, OWNER_REQUEST_FILE);
   return every(systemClock, LOOK_MS, async () => {
@@ -35,7 +38,9 @@ export function answerOwner(dataDirectory: string, requester: Requester, trace: 
   });
 }
 
-/** Returns why this is refused, or an empty text. Null: there is no answer yet, and it is tried again. */
+/**
+ * Returns why the request was rejected, or an empty string on success. Null means no response yet; it will be retried.
+ */
 async function carryOut({ id }: OwnerRequest, requester: Requester): Promise<string | null> {
   const now = await requester.request(WHO_AM_I);
   if (now.type !== 'auth') return refusalIn(now);
@@ -44,7 +49,7 @@ async function carryOut({ id }: OwnerRequest, requester: Requester): Promise<str
   return refusalIn(await requester.request(onlyOnce(Buffer.from(`recover ${id}`), enable)));
 }
 
-/** Null: nobody answered. */
+/** Returns null if there was no response. */
 function refusalIn(response: Response): string | null {
   if (response.type === 'error') return response.code === 'KVD_LEVEL_TOO_LOW' ? response.message : null;
   return response.type === 'result' && response.result.type === 'error' ? response.result.message : '';

@@ -1,6 +1,6 @@
 /**
- * Logs which token reads which keys (--log-reads). A line is written before the answer, so that no read goes
- * unnoted.
+ * The audit log of reads (--log-reads): which token reads which keys. A line is written before the response, so that no
+ * read goes unrecorded.
  */
 import {
   bytesField,
@@ -27,12 +27,12 @@ export class ReadLog {
     try {
       this.#note(token, remoteAddress, needsOfRequest(request));
     } catch (error) {
-      // Bytes that are no command read nothing.
+      // A malformed command reads nothing.
       if (!(error instanceof KvdError)) throw error;
     }
   }
 
-  /** A backup has everything in it. */
+  /** A backup is logged as a read of all keys. */
   onBackup(token: TokenId, remoteAddress: string): void {
     this.#note(token, remoteAddress, [range('read', { from: NO_KEY, to: NO_KEY })]);
   }

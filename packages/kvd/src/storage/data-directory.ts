@@ -1,7 +1,7 @@
 /**
- * Opens the data directory, and finds out from it and from the options who this replica is and whom it talks
- * to. Turns errors into exit codes, and warns about everything that was set aside. @kvd/store knows what a
- * directory contains and when it is damaged.
+ * Opens the data directory, and determines from it and from the options this replica's identity and its peers. Maps
+ * errors to exit codes, and warns about everything that was quarantined. The layout of the directory and the detection
+ * of corruption are in @kvd/store.
  */
 import { isIP } from 'node:net';
 import type { Configuration } from '@kvd/paxos';
@@ -24,16 +24,16 @@ import type { Certificates } from '../tls/certificates.js';
 export interface DataDirectory {
   readonly opened: OpenedDirectory;
   /**
-   * The founding members, sorted by id, with the addresses of this start. Null when others founded the
+   * The founding members, sorted by id, with the addresses given at this start. Null if other replicas founded the
    * cluster.
    */
   readonly founding: readonly FoundingReplica[] | null;
   /**
-   * Replicas to ask while no configuration is known. Those that --join has found come before those of the
-   * founding list.
+   * The replicas to contact while no configuration is known. Those found through --join take precedence over those in
+   * the founding list.
    */
   readonly contacts: readonly PeerAddress[];
-  /** HOST:PORT where peers and clients reach this replica. */
+  /** The HOST:PORT advertised to peers and clients. */
   readonly address: string;
 }
 
@@ -66,7 +66,7 @@ export async function openDataDirectory(
     openDirectory(options.dataDirectory, { ...request, founding: list });
   const opened = await open(founding)
     .catch(async (error: unknown) => {
-      // The members may have changed while this replica was away.
+      // The membership may have changed while this replica was offline.
       const differs = error instanceof DirectoryError && error.kind === 'founding-differs';
       if (differs && (await areMembers(peers ?? [], replicaId, trace, certificates))) return open('');
       throw error;
@@ -132,8 +132,9 @@ async function introduce(
 }
 
 /**
- * Where others reach this replica. `founded` and `known`: its address in the founding list and in the log.
- * @throws StartError when nothing says it
+ * Determines this replica's advertised address. `founded` is its address in the founding list, and `known` its address
+ * in the log.
+ * @throws StartError if no source specifies it
  */
 function ownAddress(
   { id, address, listen }: KvdOptions,
@@ -153,7 +154,7 @@ function ownAddress(
   );
 }
 
-/** Warns about options that only count at the founding, when the cluster has other values. */
+/** Warns about options that take effect only at founding, if the cluster has different values. */
 function warnOfIgnored(options: KvdOptions, present: Configuration | undefined, trace: Trace): void {
   if (present === undefined && options.join === null) return;
   for (const [option, given] of options.foundingOptions) {
@@ -165,7 +166,10 @@ function warnOfIgnored(options: KvdOptions, present: Configuration | undefined, 
   }
 }
 
-/** --listen may be the inner address of a forwarded port. Only a person knows whether the replica has moved. */
+/**
+ * Only warns, because --listen may be the internal address of a forwarded port. Only the operator knows whether the
+ * replica has moved.
+ */
 function warnOfOldAddress({ id, address, listen }: KvdOptions, kept: string, trace: Trace): void {
   const bound = addressIn(listen);
   if (address !== null || bound === null || bound === kept || isIP(parseAddress(kept).host) === 0) return;
@@ -174,7 +178,7 @@ function warnOfOldAddress({ id, address, listen }: KvdOptions, kept: string, tra
 }
 
 /**
- * Finds the cluster of --join. A replica that knows other members does not wait for it. Otherwise a cluster
+ * Discovers the cluster of --join. A replica that already knows other members does not wait for it. Otherwise a cluster
  * whose replicas are all started with --join at the same time would never start.
  */
 async function clusterToJoin(

@@ -1,6 +1,6 @@
 /**
- * Notes in the data directory what the next start must know: the cluster that it belongs to, damage, and the
- * removal of this replica. With all but the first, this daemon cannot go on.
+ * Records in the data directory what the next start must know: the cluster that it belongs to, corruption, and the
+ * removal of this replica. All but the first also stop this daemon.
  */
 import type { ReplicaStatus, Trace } from '@kvd/replica';
 import { DirectoryError, isUnreadable, KvState, type OpenedDirectory, StoreError } from '@kvd/store';
@@ -10,10 +10,10 @@ import type { Cluster } from '../network/joining.js';
 export interface DirectoryNotesPorts {
   readonly dataDirectory: string;
   status(): ReplicaStatus;
-  /** From then on errors come from the end of the process, not from the disk. */
+  /** Once this is true, errors are caused by the shutdown, not by the disk. */
   isStopping(): boolean;
   readonly trace: Trace;
-  /** Ends the daemon. */
+  /** Stops the daemon. */
   giveUp(reason: string, exitCode: ExitCode): void;
 }
 
@@ -39,7 +39,7 @@ export class DirectoryNotes {
     this.#note(() => this.#directory.condemnLog(reason));
   }
 
-  /** The next start ends at once and disturbs nobody. */
+  /** Records the removal, so that the next start exits immediately without disturbing the cluster. */
   onRemoved(slot: number): void {
     const { replicaId } = this.#directory.identity;
     const message = `replica ${replicaId} was removed from the cluster (configuration of slot ${slot})`;
@@ -48,8 +48,8 @@ export class DirectoryNotes {
   }
 
   /**
-   * The replica founded a cluster of its own, and is a member of this one. Returns true if the next start joins it
-   * again. What somebody has written here is never put away by itself.
+   * Handles a replica that founded its own cluster although it is a member of the given one. Returns true if the next
+   * start rejoins that cluster. Data that clients have written here is never quarantined automatically.
    */
   giveWay({ clusterId, members }: Cluster): boolean {
     const { id, address, revision, needsToken, clusterId: own } = this.#ports.status();
@@ -77,8 +77,8 @@ export class DirectoryNotes {
   }
 
   /**
-   * Reads the whole state in the background, because LevelDB alone does not notice every flipped bit.
-   * `hurry` is called when a part cannot be read, so that its tables are compared soon.
+   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `hurry` is
+   * called if a part cannot be read, so that the table checksums are verified soon.
    */
   scrub(hurry: () => void): void {
     const { isNew, state } = this.#directory;
@@ -89,13 +89,16 @@ export class DirectoryNotes {
         this.#ports.trace.event('info', 'state-scrubbed', {});
         return;
       }
-      // All other errors come from reading the state anew or from the end of the process, not from the disk.
+      // All other errors are caused by a reload of the state or by the shutdown, not by the disk.
       if (error instanceof StoreError && error.kind === 'damaged') this.onStateDamage(error);
       else if (isUnreadable(error)) hurry();
     }, givingWay(state));
   }
 
-  /** On a full disk it uses the room of the reserve. If that fails, the next start finds it out again. */
+  /**
+   * Releases the reserve first, so that this works on a full disk. If it still fails, the next start detects the
+   * condition again.
+   */
   #note(write: () => void): void {
     try {
       this.#directory.setReserve(false);
@@ -106,11 +109,11 @@ export class DirectoryNotes {
   }
 }
 
-/** The scrub gives way for this long after a slot was applied. */
+/** The scrub is throttled for this long after a slot is applied. */
 const BUSY_MS = 1_000;
 const PAUSE_MS_MAX = 200;
 
-/** Makes pauses while clients write, so that the scrub takes a quarter of the time. */
+/** Throttles the scrub while clients are writing, so that it runs a quarter of the time. */
 export function givingWay(state: Pick<KvState, 'appliedThrough'>): (goOn: () => void) => void {
   let [slot, beganMs, busyUntilMs] = [state.appliedThrough, performance.now(), 0];
   return (goOn) => {

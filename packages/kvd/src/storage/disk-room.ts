@@ -1,4 +1,4 @@
-/** How much room the disk of the data directory has, and what the directory takes of it. */
+/** Disk space: how much is free on the disk of the data directory, and how much the directory uses. */
 import type { Repair } from '@kvd/store';
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,11 +6,11 @@ import { performance } from 'node:perf_hooks';
 import { DirectorySize } from '../live/load-meter.js';
 
 export interface Room {
-  /** Null: the file system does not say. */
+  /** Null if the file system does not report it. */
   readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;
   /** The size of the files in the data directory, as last measured. */
   readonly dataBytes: number;
-  /** Is the disk so full that the replica has given up its reserve? */
+  /** Whether the disk is so full that the replica has released its reserve. */
   readonly livesOnReserve: boolean;
   readonly repairs: readonly Repair[];
 }
@@ -21,7 +21,7 @@ export class DiskRoom {
   #repairs: readonly Repair[];
   readonly #size: DirectorySize;
 
-  /** `repairs`: those that this start knows of. */
+  /** `repairs` are the repairs known at startup. */
   constructor(path: string, hasReserve: () => boolean, repairs: readonly Repair[] = []) {
     this.#path = path;
     this.#repairs = repairs;
@@ -29,7 +29,7 @@ export class DiskRoom {
     this.#size = new DirectorySize(path);
   }
 
-  /** The free bytes while the replica lives on its reserve; null: it has its reserve. */
+  /** The free bytes if the replica has released its reserve, or null if it still holds it. */
   get lastBytes(): number | null {
     return this.#hasReserve() ? null : (this.disk?.freeBytes ?? 0);
   }
@@ -39,7 +39,7 @@ export class DiskRoom {
     return { disk: this.disk, dataBytes, livesOnReserve: !this.#hasReserve(), repairs: this.repairs };
   }
 
-  /** Told until somebody deletes the file with the notes. */
+  /** Repairs are reported until the operator deletes the file that records them. */
   get repairs(): readonly Repair[] {
     return this.#repairs.length > 0 && existsSync(join(this.#path, 'repairs')) ? this.#repairs : [];
   }

@@ -1,4 +1,7 @@
-/** Data that is removed when the replica ends (--ephemeral). A file marks it, so that no other data ever is. */
+/**
+ * A data directory that is deleted when the replica exits (--ephemeral). A marker file ensures that no other data ever
+ * is.
+ */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { EXIT, StartError } from '../exit-codes.js';
@@ -7,7 +10,7 @@ export class EphemeralData {
   readonly #directory: string;
   readonly #mark: string;
 
-  /** @throws StartError when the directory holds data that was to be kept */
+  /** @throws StartError if the directory holds data that is not ephemeral */
   constructor(directory: string) {
     this.#directory = directory;
     this.#mark = path.join(directory, 'ephemeral');

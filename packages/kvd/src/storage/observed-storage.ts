@@ -55,7 +55,7 @@ export class ObservedLog implements LogStore {
   }
 }
 
-/** The listener by which a replica tells of the work on its state. */
+/** Returns the listener through which a replica reports operations on its state store. */
 export function stateListener(observer: StorageObserver): NonNullable<ReplicaListeners['onStateWork']> {
   return (work) => {
     const began = performance.now();

@@ -1,6 +1,6 @@
 /**
- * A log whose disk is slow on purpose, to watch what a cluster does then. Records reach the real disk at once,
- * but the replica hears of it late, and until then may not speak of them (S1).
+ * Injects disk latency into the log, to show how a cluster behaves with a slow disk. Records reach the real disk
+ * immediately, but the replica is notified late, and until then must not send messages that depend on them (S1).
  */
 import type { Persist, RecoveredLog } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/replica';
@@ -10,7 +10,7 @@ export class SlowLog implements LogStore {
   readonly #log: LogStore;
   readonly #clock: Clock;
   #delayMs = 0;
-  /** Tells of the write that is held back. There is at most one. */
+  /** Completes the write that is being delayed. There is at most one. */
   #release: (() => void) | null = null;
 
   constructor(log: LogStore, clock: Clock) {
@@ -26,7 +26,7 @@ export class SlowLog implements LogStore {
     return this.#delayMs;
   }
 
-  /** 0: as fast as the disk is. The write that is held back ends now. */
+  /** 0 means no added latency. Setting it completes the delayed write immediately. */
   set delayMs(delayMs: number) {
     this.#delayMs = delayMs;
     this.#release?.();

@@ -1,9 +1,9 @@
 /**
- * Decides what to do when storage fails. When the log has no space, it gives up the reserve file, and then
- * reopens and verifies the log with back-off until a write works again. Reads still work meanwhile. When the
- * log fails otherwise, the process ends: the log may have lost a promise, and only the verification at a
- * start can tell. A state that fails is rebuilt by the replica itself and costs no vote. The guard never
- * touches a store. recoverLog() belongs to the replica.
+ * Decides how to handle storage failures. If the log runs out of space, the guard releases the reserve file, and then
+ * reopens and verifies the log with backoff until a write succeeds. Reads keep working in the meantime. If the log
+ * fails in any other way, the process exits: the log may have lost a promise, and only the verification at startup can
+ * tell. A failed state store is rebuilt by the replica itself, which does not affect its vote. The guard never accesses
+ * a store directly; recoverLog() belongs to the replica.
  */
 import { statfsSync } from 'node:fs';
 import type { ReplicaApi, ReplicaFailure } from '@kvd/replica';
@@ -14,35 +14,35 @@ const BACK_OFF_MIN_MS = 250;
 const BACK_OFF_MAX_MS = 10_000;
 const RESERVE_CHECK_MS = 10_000;
 /**
- * The longest pause between two attempts to take the reserve. It matters where the file system does not say
- * how little room is left (a quota).
+ * The maximum backoff between attempts to reallocate the reserve. It matters where the file system does not report how
+ * little space is left (a quota).
  */
 const RESERVE_CHECK_MS_MAX = 3_600_000;
-/** With less free room the stores need it more than the reserve. */
+/** With less free space than this, the stores need the space more than the reserve does. */
 const FREE_BYTES_MIN = 96 * 1024 * 1024;
 
-/** Room for a large vote, and for what the database writes besides. */
+/** Space for a large vote, plus the database's own overhead. */
 const VOTE_BYTES = 4 * 1024 * 1024;
 
 export interface StorageGuardPorts {
   readonly replica: Pick<ReplicaApi, 'recoverLog' | 'isDiskFull'>;
-  /** Creates or removes the reserve file. Throws when there is no room for it. */
+  /** Creates or removes the reserve file. Throws if there is no space for it. */
   readonly setReserve: (held: boolean) => void;
-  /** Makes the next start set the whole directory aside. */
+  /** Makes the next start quarantine the whole directory. */
   readonly condemnLog: (reason: string) => void;
   /** Returns the free bytes on the disk of the data directory. */
   readonly freeBytes: () => number;
-  /** The same while the replica lives on its reserve; null: it has its reserve. */
+  /** The free bytes if the replica has released its reserve, or null if it still holds it. */
   readonly lastBytes: () => number | null;
   readonly clock: Clock;
   readonly log: (level: 'info' | 'warn', event: string, fields: Readonly<Record<string, unknown>>) => void;
-  /** Ends the process with EXIT.storage, because only a restart helps. */
+  /** Exits the process with EXIT.storage, because only a restart helps. */
   readonly giveUp: (reason: string) => void;
 }
 
 export class StorageGuard {
   readonly #ports: StorageGuardPorts;
-  /** Attempts since the last successful write of the log. 0: it works. */
+  /** Recovery attempts since the last successful log write, or 0 if the log is healthy. */
   #attempts = 0;
   #attempt: { cancel(): void } | null = null;
   #reserveCheck: { cancel(): void } | null = null;
@@ -55,7 +55,7 @@ export class StorageGuard {
     this.#keepReserve();
   }
 
-  /** True from the first write of the log that found no room to the next one that succeeds. */
+  /** True from the first log write that fails for lack of space until the next one that succeeds. */
   get isDiskFull(): boolean {
     return this.#attempts > 0;
   }
@@ -67,15 +67,15 @@ export class StorageGuard {
         this.#onLogFailure(failure.error);
         return;
       case 'state':
-        // The replica reports it, and reloads the state or takes that of a peer. onStoreError() has made room
-        // if that was the cause.
+        // The replica reports the failure, and reloads the state or copies it from a peer. If the disk was full,
+        // onStoreError() has already freed space.
         return;
       case 'rolled-back':
         this.#onRolledBack();
     }
   }
 
-  /** The log may have forgotten promises, so it counts as lost (S5): it is kept, but never votes again. */
+  /** The log may have lost promises, so it is treated as lost (S5): it is kept, but never used to vote again. */
   #onRolledBack(): void {
     const reason =
       'the data directory is an older copy of itself, or a copy of it was in use: peers know of newer writes';
@@ -134,12 +134,11 @@ export class StorageGuard {
     this.#ports.giveUp(reason);
   }
 
-  /** Takes the room of the reserve again, but never while the log needs it. */
+  /** Reallocates the reserve, but never while the log needs the space. */
   #keepReserve(): boolean {
     if (this.#stopped || this.#attempts > 0) return false;
     const held = this.#ports.freeBytes() >= FREE_BYTES_MIN && this.#setReserve(true);
-    // Reported here because a quiet replica may write nothing for a long time, and would notice a full disk
-    // too late.
+    // Reported here because an idle replica may write nothing for a long time, and would notice a full disk too late.
     this.#ports.replica.isDiskFull = (this.#ports.lastBytes() ?? VOTE_BYTES) < VOTE_BYTES;
     if (!held) this.#checkReserveLater();
     return held;
@@ -152,7 +151,7 @@ export class StorageGuard {
     });
   }
 
-  /** Returns false when there is no room for the reserve, or the file system refuses. */
+  /** Returns false if there is no space for the reserve, or the file system rejects the operation. */
   #setReserve(held: boolean): boolean {
     try {
       this.#ports.setReserve(held);
@@ -167,7 +166,7 @@ function kindOf(error: Error): StoreErrorKind {
   return error instanceof StoreError ? error.kind : 'io';
 }
 
-/** Returns the free bytes on the disk of `path`, or 0 when the file system does not say. */
+/** Returns the free bytes on the disk of `path`, or 0 if the file system does not report them. */
 export function freeBytes(path: string): number {
   try {
     const { bavail, bsize } = statfsSync(path);

@@ -1,8 +1,7 @@
 /**
- * Checks once a day that the tables of the state match their checksums, as at a start. A disk may damage old
- * data, and LevelDB would not notice. The check also runs as soon as the disk could not read something, to
- * find out whether that is permanent. Another process does it with little processor time and disk load. The
- * daemon decides what to do about damage.
+ * Verifies the checksums of the state's LevelDB tables once a day, as is done at startup. A disk may corrupt old data
+ * (bit rot) without LevelDB noticing. The check also runs right after a read error, to find out whether the error is
+ * permanent. It runs in a separate process, with low CPU and disk load. The daemon decides what to do about corruption.
  */
 import type { Random } from '@kvd/replica';
 import { StoreError } from '@kvd/store';
@@ -43,7 +42,7 @@ export class TableWatch {
   }
 
   /**
-   * Plans the next check in 18 to 30 hours, so that replicas that started together do not all read their
+   * Schedules the next check in 18 to 30 hours. The jitter keeps replicas that started together from all reading their
    * disks at the same time.
    */
   #later(): { cancel(): void } {

@@ -1,6 +1,7 @@
 /**
- * The certificates of a running replica. Reads the files again when they change, and keeps the old ones while
- * the new ones are bad. Says how to connect to peers by TLS, and whether a peer is a replica.
+ * The TLS certificates of a running replica, with hot reload: rereads the files when they change, and keeps the old
+ * certificates while the new ones are invalid. Also provides the options for TLS connections to peers, and verifies
+ * that a peer is a replica.
  */
 import type { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
@@ -26,11 +27,11 @@ import {
 } from './credentials.js';
 import type { Revocations } from './revocations.js';
 
-// The open connections whose other end has shown a certificate. They end with it: when its time is over, when its CA is
-// trusted no more, and when it is revoked.
+// Tracks the open connections whose peer presented a certificate. A connection is closed when its certificate expires
+// or is revoked, or when its CA is no longer trusted.
 
 class ProvenConnections {
-  /** Each with the time at which its certificate ends. */
+  /** The connections, with the expiration times of their certificates. */
   readonly #endsMs = new Map<TLSSocket, number>();
   readonly #onEnded: (socket: TLSSocket, reason: string) => void;
 
@@ -45,13 +46,13 @@ class ProvenConnections {
     socket.once('close', () => this.#endsMs.delete(socket));
   }
 
-  /** Ends the connections whose certificates have ended. */
+  /** Closes the connections whose certificates have expired. */
   endExpired(nowMs: number): void {
     for (const [socket, endsMs] of this.#endsMs)
       if (nowMs >= endsMs) this.#end(socket, 'its certificate has expired');
   }
 
-  /** Ends the connections for whose certificates there is a reason. */
+  /** Closes the connections for whose certificates `whyNot` returns a reason. */
   endWhere(whyNot: (certificate: X509Certificate) => string | null): void {
     for (const socket of this.#endsMs.keys()) {
       const certificate = socket.getPeerX509Certificate();
@@ -69,29 +70,31 @@ class ProvenConnections {
 
 export interface TlsSettings {
   readonly paths: TlsPaths;
-  /** `accept`: connections without TLS are made and taken, too, while a cluster is moved. */
+  /** `accept` also allows incoming and outgoing connections without TLS, for migrating a cluster. */
   readonly mode: 'require' | 'accept';
-  /** Must clients show a certificate of the CA? */
+  /** Whether clients must present a certificate issued by the CA (mutual TLS). */
   readonly clients: 'optional' | 'required';
 }
 
-/** What /v1/status says. Times are in ISO 8601. */
+/** The TLS section of /v1/status. Times are in ISO 8601. */
 interface TlsReport {
   readonly mode: TlsSettings['mode'];
   readonly clients: TlsSettings['clients'];
   readonly certExpires: string;
   readonly caExpires: string;
-  /** Why others refuse the certificate, or why new files are not used. Empty: all is well. */
+  /** Why others will reject the certificate, or why new files are not being used. Empty if there is no problem. */
   readonly problem: string;
 }
 
-/** The facts about TLS that a replica reports. */
+/** The TLS status that a replica reports. */
 export interface TlsFacts extends TlsReport {
-  /** Open connections without TLS. They end when TLS is required. */
+  /** Open connections without TLS. They will be closed once TLS is required. */
   readonly plainConnections: number;
 }
 
-/** How often the files are read. They may be half written, so they count once two looks find the same. */
+/**
+ * How often the files are read. They may be partially written, so they are used only when two consecutive reads match.
+ */
 const LOOK_MS = 1_000;
 const PARTS = ['cert', 'key', 'ca'] as const;
 type Part = (typeof PARTS)[number];
@@ -104,18 +107,18 @@ export class Certificates implements PeerTls {
   #host = '';
   #trace: Trace = { event: () => undefined };
   #timer: NodeJS.Timeout | null = null;
-  /** The contents of the files at the last look, or why there are none. */
+  /** The contents of the files at the last poll, or the error from reading them. */
   #seen: string;
-  /** The value of `seen` when the files were last taken or refused. */
+  /** The value of `seen` when the files were last accepted or rejected. */
   #judged: string;
   /** Why new files are not used, or empty. */
   #refused = '';
   #onRenewed: (pems: Pems) => void = () => undefined;
   /** Why a new --tls-crl is not used, or empty. */
   #refusedCrl = '';
-  /** Null: there is no --tls-crl. */
+  /** Null without --tls-crl. */
   #revocations: Revocations | null = null;
-  /** The text of the list that was read last. */
+  /** The text of the revocation list that was loaded last. */
   #crl = '';
   readonly #proven = new ProvenConnections((socket, reason) => {
     this.#trace.event('warn', 'tls-connection-ended', { remoteAddress: socket.remoteAddress, reason });
@@ -135,7 +138,10 @@ export class Certificates implements PeerTls {
     }
   }
 
-  /** To be called before anybody is served. @throws StartError when --tls-crl cannot be read, or is no list */
+  /**
+   * Call this before serving any request.
+   * @throws StartError if --tls-crl cannot be read or is not a certificate revocation list
+   */
   async loadRevocations(): Promise<void> {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
@@ -153,12 +159,12 @@ export class Certificates implements PeerTls {
     this.#crl = text;
   }
 
-  /** The connection ends when the certificate that its other end has shown does. */
+  /** Tracks a connection, so that it is closed when its peer's certificate becomes invalid. */
   follow(socket: TLSSocket): void {
     this.#proven.add(socket);
   }
 
-  /** Why a certificate is of no use though its CA is trusted; null: it is. */
+  /** Returns why a certificate is invalid although its CA is trusted, or null if it is valid. */
   whyRevoked(certificate: X509Certificate): string | null {
     return this.#revocations?.has(certificate) ? 'its certificate was revoked' : null;
   }
@@ -180,7 +186,7 @@ export class Certificates implements PeerTls {
     return this.#credentials.pems;
   }
 
-  /** Warns when others will refuse the certificate, and follows the files from now on. */
+  /** Warns if others will reject the certificate, and starts watching the files. */
   begin(replicaId: number, address: string, trace: Trace, onRenewed: (pems: Pems) => void): void {
     this.#host = parseAddress(address).host;
     this.#trace = trace;
@@ -201,13 +207,13 @@ export class Certificates implements PeerTls {
   }
 
   dial(): ConnectionOptions {
-    // The peer's hello says which host its certificate must name.
+    // Skip the host name check here: the peer's hello message determines which host its certificate must name.
     return { ...this.dialNamed(), checkServerIdentity: () => undefined };
   }
 
   /** Options for connecting to an address whose replica is not known yet. */
   dialNamed(): ConnectionOptions {
-    // Said here, so that no environment variable of Node.js can turn it off.
+    // Set explicitly, so that no Node.js environment variable can turn off verification.
     return { secureContext: this.#context, rejectUnauthorized: true };
   }
 
@@ -236,7 +242,7 @@ export class Certificates implements PeerTls {
     };
   }
 
-  /** Says that the list of revoked certificates is out of date. It still counts. Empty: it is up to date. */
+  /** A warning if the revocation list is out of date, or else an empty string. An outdated list is still enforced. */
   get #staleCrl(): string {
     const nextMs = this.#revocations?.nextMs ?? Number.POSITIVE_INFINITY;
     return nextMs > Date.now() ? '' : `--tls-crl: the next list was due at ${new Date(nextMs).toISOString()}`;
@@ -272,7 +278,7 @@ export class Certificates implements PeerTls {
     }
   }
 
-  /** A half-written list has no valid signature. It is read again at the next look. */
+  /** A partially written list has no valid signature, and is read again at the next poll. */
   async #lookForRevocations(): Promise<void> {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
@@ -290,7 +296,7 @@ export class Certificates implements PeerTls {
     }
   }
 
-  /** @throws Error when the files are of no use, or worse than the present ones */
+  /** @throws Error if the files are unusable, or have a problem that the current ones do not */
   #take(pems: Pems): void {
     const next = parseCredentials(pems, this.settings.paths);
     const present = new Set(this.#faults().map(({ kind }) => kind));

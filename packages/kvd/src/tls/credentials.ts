@@ -1,6 +1,6 @@
 /**
- * Reads the certificate, the key and the CA of a replica, and says what other replicas and clients would hold
- * against them. Keeps nothing and logs nothing.
+ * Parses the certificate, key and CA of a replica, and determines why other replicas and clients would reject them.
+ * Keeps no state and logs nothing.
  */
 import { certificatesIn, commonNameIn, isForClients, isForServers, namesHost, namesIn } from '@kvd/protocol';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
@@ -10,7 +10,7 @@ export interface TlsPaths {
   readonly cert: string;
   readonly key: string;
   readonly ca: string;
-  /** Absent: no certificate was revoked. */
+  /** Absent if there is no certificate revocation list. */
   readonly crl?: string;
 }
 
@@ -19,22 +19,24 @@ export type Pems = Omit<TlsPaths, 'crl'>;
 
 export interface Credentials {
   readonly pems: Pems;
-  /** The replica's certificate first, then those between it and the CA. */
+  /** The replica's certificate first, then the intermediate certificates. */
   readonly chain: readonly [X509Certificate, ...X509Certificate[]];
   readonly authorities: readonly X509Certificate[];
 }
 
-/** Why others refuse a certificate. */
+/** A reason why others reject a certificate. */
 export interface Fault {
   readonly kind: 'dates' | 'issuer' | 'purpose' | 'host';
   readonly reason: string;
 }
 
 const CHAIN_MAX = 10;
-/** `kvctl cert` writes the name of a client behind this. */
+/** `kvctl cert` writes the name of a client after this URI prefix. */
 const CLIENT_URI = 'urn:kvd:client:';
 
-/** @throws Error naming the option whose file holds no certificate or key, or another one's key */
+/**
+ * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
+ */
 export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
   const [own, ...between] = readCertificates('cert', pems, paths);
   const authorities = readCertificates('ca', pems, paths);
@@ -59,7 +61,7 @@ function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X50
   throw new Error(`--tls-${part}: ${paths[part]} holds no certificate in PEM`);
 }
 
-/** Returns what keeps others from taking this replica's certificate when it advertises `host`. */
+/** Returns the problems that make others reject this replica's certificate when it advertises `host`. */
 export function faultsOf(credentials: Credentials, host: string, nowMs: number): readonly Fault[] {
   const [own] = credentials.chain;
   const faults: Fault[] = [];
@@ -75,13 +77,15 @@ export function faultsOf(credentials: Credentials, host: string, nowMs: number):
   return faults;
 }
 
-/** Why a certificate of the CA does not prove that its holder is a replica at `host`. Null: it does. */
+/**
+ * Returns why a certificate issued by the CA does not prove that its holder is a replica at `host`, or null if it does.
+ */
 export function whyNotOfReplica(certificate: X509Certificate, host: string): string | null {
   if (!isForServers(certificate)) return 'its certificate is for clients only';
   return namesHost(certificate, host) ? null : notNamed(certificate, host).replace('the', 'its');
 }
 
-/** The name of the client in its certificate; null: it names none, or is for servers, too. */
+/** Returns the client name in a certificate, or null if it names none or is also a server certificate. */
 export function clientIn(certificate: X509Certificate): string | null {
   if (isForServers(certificate)) return null;
   const own = namesIn(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
@@ -98,7 +102,7 @@ export function expiryOf(credentials: Credentials): { readonly certMs: number; r
   };
 }
 
-/** The time in which all certificates of the chain are valid. */
+/** The period in which all certificates of the chain are valid. */
 function validityOf({ chain }: Credentials): { readonly startsMs: number; readonly endsMs: number } {
   return {
     startsMs: Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom))),
@@ -106,7 +110,7 @@ function validityOf({ chain }: Credentials): { readonly startsMs: number; readon
   };
 }
 
-/** Is a certificate that another end has shown of a CA that is trusted now? */
+/** Whether a peer's certificate was issued by a CA that is currently trusted. */
 export function isTrusted(
   certificate: X509Certificate,
   authorities: readonly X509Certificate[],
@@ -123,7 +127,7 @@ export function isTrusted(
   return issuer !== null && Date.parse(issuer.validTo) > nowMs;
 }
 
-/** The CA at the end of the chain. Null: there is none among the authorities. */
+/** Returns the CA at the end of the chain, or null if it is not among the authorities. */
 function issuerOf({
   chain,
   authorities,

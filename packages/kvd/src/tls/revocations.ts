@@ -1,10 +1,10 @@
-/** Reads lists of revoked certificates (--tls-crl; RFC 5280, 5). Loaded only where there are some. */
+/** Parses certificate revocation lists (--tls-crl; RFC 5280, 5). This module is loaded only if a CRL is configured. */
 import { AsnConvert } from '@peculiar/asn1-schema';
 import { CertificateList } from '@peculiar/asn1-x509';
 import { verify, type X509Certificate } from 'node:crypto';
 
 export interface Revocations {
-  /** When the next list is due; infinity: nobody says. */
+  /** When the next list is due, or Infinity if no list specifies that. */
   readonly nextMs: number;
   has(certificate: X509Certificate): boolean;
 }
@@ -16,7 +16,7 @@ interface List {
 }
 
 const PEM = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
-/** The hash in each algorithm of a signature; null: the algorithm has its own. */
+/** The hash of each signature algorithm, by OID. Null if the algorithm has a built-in hash. */
 const HASHES: Readonly<Record<string, string | null>> = {
   '1.2.840.113549.1.1.11': 'sha256',
   '1.2.840.113549.1.1.12': 'sha384',
@@ -27,7 +27,7 @@ const HASHES: Readonly<Record<string, string | null>> = {
   '1.3.101.112': null,
 };
 
-/** @throws Error: it holds no list, or one that none of the authorities has signed */
+/** @throws Error if the PEM holds no list, or a list that none of the authorities has signed */
 export function readRevocations(pem: string, authorities: readonly X509Certificate[]): Revocations {
   const lists = [...pem.matchAll(PEM)].map(([, body = '']) =>
     readList(Buffer.from(body, 'base64'), authorities),
@@ -64,7 +64,7 @@ function hasSigned({ publicKey }: X509Certificate, crl: CertificateList): boolea
   return verify(hash, Buffer.from(crl.tbsCertListRaw), publicKey, Buffer.from(crl.signature));
 }
 
-/** Serial numbers are written with and without zeros in front. */
+/** Serial numbers may be written with or without leading zeros. */
 function plain(serial: string): string {
   return serial.toLowerCase().replace(/^0+/, '');
 }

@@ -1,6 +1,7 @@
 /**
- * Takes connections with and without TLS on one port, told apart by their first byte. A connection by TLS
- * reaches the HTTP server once its handshake is done. Where TLS is required, a plain one is told so.
+ * Accepts TLS and plaintext connections on one port, distinguishing them by their first byte. A TLS connection is
+ * passed to the HTTP server once its handshake is complete. If TLS is required, a plaintext connection gets an error
+ * response.
  */
 import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
@@ -11,26 +12,26 @@ import type { Pems } from './credentials.js';
 
 /** The first byte of a TLS handshake (RFC 8446, 5.1). No HTTP request begins with it. */
 const HANDSHAKE = 0x16;
-/** The answer to a connection without TLS where it is required. */
+/** The error message for a plaintext connection when TLS is required. */
 export const ONLY_TLS = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
 const TOLD_MAX = 1_000;
 
 interface TlsPortOptions {
   readonly certificates: Certificates;
-  /** What clients may speak. Default: HTTP/1.1. */
+  /** The ALPN protocols offered to clients. Default: HTTP/1.1. */
   readonly protocols?: readonly string[];
-  /** Time to the first byte, and then for the handshake. */
+  /** The timeout for the first byte, and then again for the handshake. */
   readonly handshakeMs: number;
   readonly log: (level: 'debug' | 'warn', event: string, fields: Fields) => void;
-  /** Ends a connection with this error as its answer. */
+  /** Responds with this error and closes the connection. */
   readonly refuse: (socket: Socket, message: string) => void;
 }
 
 export class TlsPort {
   readonly #options: TlsPortOptions;
   readonly #tls: TlsServer;
-  /** Connections that the HTTP server does not know yet, by their other end. */
+  /** Connections that have not been passed to the HTTP server yet, by remote endpoint. */
   readonly #waiting = new Map<string, Socket>();
   readonly #told = new Set<string>();
   readonly #served = new WeakSet<Socket>();
@@ -44,8 +45,8 @@ export class TlsPort {
       ALPNProtocols: [...(options.protocols ?? ['http/1.1'])],
       handshakeTimeout: handshakeMs,
       requestCert: true,
-      // Connections with a bad certificate are accepted first, so that an HTTP answer or a close frame can say
-      // what is wrong.
+      // Connections with an invalid certificate are accepted at first, so that an HTTP response or a close frame can
+      // explain the problem.
       rejectUnauthorized: false,
     });
     this.#tls.on('tlsClientError', (error, { remoteAddress }) => {
@@ -58,18 +59,18 @@ export class TlsPort {
     return this.#plain;
   }
 
-  /** To be called once the server has all its listeners for connections. */
+  /** Intercepts the server's connections. Call it after all of the server's connection listeners have been added. */
   guard(server: Server): void {
     const listeners = server.listeners('connection');
     const serve = (socket: Socket): void => {
-      // With TLS this is not the object in #waiting, but it has the same other end.
+      // With TLS this is not the socket object in #waiting, but it has the same remote endpoint.
       this.#waiting.delete(farEnd(socket));
       this.#served.add(socket);
       for (const listener of listeners) Reflect.apply(listener, server, [socket]);
     };
     server.removeAllListeners('connection');
     server.on('connection', (socket: Socket) => {
-      // The HTTP server emits a connection again when it ignores an offer of another protocol.
+      // The HTTP server emits a connection again when it ignores a protocol upgrade.
       if (this.#served.has(socket)) serve(socket);
       else this.#sort(socket, serve);
     });
@@ -84,7 +85,7 @@ export class TlsPort {
     this.#tls.setSecureContext(pems);
   }
 
-  /** Why a client may not be served. Null: it may. */
+  /** Returns why a client's connection fails the certificate check, or null if it passes. */
   whyRefused(socket: Socket): KvdError | null {
     if (!(socket instanceof TLSSocket)) return null;
     const certificate = socket.getPeerX509Certificate();
@@ -101,7 +102,7 @@ export class TlsPort {
     return new KvdError('KVD_UNAUTHENTICATED', why.replace('trusted here', 'trusted by this replica'));
   }
 
-  /** Ends the connections that the HTTP server does not know. */
+  /** Closes the connections that have not been passed to the HTTP server. */
   close(): void {
     for (const socket of this.#waiting.values()) socket.destroy();
   }
@@ -117,7 +118,7 @@ export class TlsPort {
       clearTimeout(timer);
       this.#waiting.delete(name);
     });
-    // The other end has closed the connection without a word.
+    // The peer closed the connection without sending anything.
     socket.once('end', onError);
     socket.once('data', (first: Buffer) => {
       clearTimeout(timer);

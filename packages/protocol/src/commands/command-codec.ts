@@ -1,8 +1,8 @@
 /**
- * The bytes of commands. A client encodes a command once; the same bytes go to the log, to the other replicas
- * and to the state. So this is also a format on disk, and numbers never change. A command that is not valid
- * is refused with KVD_BAD_REQUEST, or with KVD_TOO_LARGE when a length exceeds its bound. No state is looked
- * at.
+ * The binary encoding of commands. A client encodes a command once; the same bytes go to the log, to the other replicas
+ * and to the state machine. This is therefore also an on-disk format, and type numbers never change. An invalid command
+ * is rejected with KVD_BAD_REQUEST, or with KVD_TOO_LARGE if a length exceeds its limit. Validation does not depend on
+ * any state.
  */
 import { KvdError } from '../errors.js';
 import {
@@ -80,21 +80,21 @@ import {
 } from '../rights/tokens.js';
 import { checkTxn, levelOfTxn, txnBytesHint, txnFields } from './txn-codec.js';
 
-/** Headers and numbers of the longest command. */
+/** The size of the headers and numbers of the longest command. */
 const OVERHEAD_BYTES = 64;
 
-/** The most bytes that a keyed or noted command adds to the command in it. */
+/** The maximum number of bytes that a `keyed` or `noted` wrapper adds to its inner command. */
 const OUTER_BYTES_MAX =
   Math.max(IDEMPOTENCY_KEY_BYTES_MAX, PRINCIPAL_BYTES_MAX + REASON_BYTES_MAX) + OVERHEAD_BYTES;
 
 export interface CommandType {
   readonly name: Command['type'];
   /**
-   * May the command be applied twice? 'safe': it does no harm. 'session': its session prevents it. 'inner':
-   * the command inside it decides.
+   * How duplicates of the command are handled. 'safe': it is idempotent. 'session': its session deduplicates it.
+   * 'inner': it depends on the inner command.
    */
   readonly twice: 'safe' | 'session' | 'inner';
-  /** Level that the cluster must have for this command (levels.ts). */
+  /** The cluster version that this command requires (levels.ts). */
   readonly level: number;
   readonly fields: Codec<Command>;
 }
@@ -165,7 +165,7 @@ const chosenLease: Codec<CommandOf<'lease-grant'>> = codec(
   6,
 );
 
-/** Absent rights are written as none. */
+/** Absent permissions are encoded as empty. */
 const more: Codec<MoreRights> = {
   ...moreRights,
   write: (out, given: MoreRights | undefined) => {
@@ -185,7 +185,7 @@ const wideCreate: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
 };
 const wideUpdate = { origin, name: tokenName, rights: rightsUpdate, more };
 
-/** Asks about a mutation, which must have a session. */
+/** An outcome query for a mutation, which must have a session. */
 const outcome: Codec<CommandOf<'outcome'>> = codec(
   (out, asked) => {
     checkOrigin({ ...asked, lowestUnanswered: 1 });
@@ -201,8 +201,8 @@ const outcome: Codec<CommandOf<'outcome'>> = codec(
 );
 
 /**
- * Every type of command, at the index that is its number. The numbers are in the logs of running clusters:
- * add new types at the end only. 0 is no type.
+ * Every command type, indexed by its type number. The numbers are stored in the logs of running clusters: add new types
+ * only at the end. 0 is unused.
  */
 const TYPES: readonly (CommandType | undefined)[] = [
   undefined,
@@ -307,15 +307,15 @@ const TYPES: readonly (CommandType | undefined)[] = [
     GUARDS_LEVEL,
   ),
 ];
-/** The number of the newest form of a command, which can say the most. */
+/** The type number of the newest, most expressive form of a command. */
 const newest = (name: Command['type']): number => TYPES.findLastIndex((each) => each?.name === name);
 const OPEN_SESSION_BY = newest('open-session');
 const LEASE_GRANT_AS_CHOSEN = newest('lease-grant');
-/** The number of the newest form that came with a level. */
+/** The type number of the newest form that was introduced with a cluster version. */
 const ofLevel = (name: Command['type'], level: number): number =>
   TYPES.findLastIndex((each) => each?.name === name && each.level === level);
 const ASKED = newest('asked');
-/** The numbers of transactions: one for each level that has added something to them. */
+/** The type numbers of transactions: one for each cluster version that extended them. */
 const TXN_NUMBERS = [...TYPES.keys()].filter((number) => TYPES[number]?.name === 'txn');
 /** The lowest number of each type. */
 const NUMBERS = new Map(TYPES.map((each, number) => [each?.name, number] as const).reverse());
@@ -324,8 +324,8 @@ const LENGTH_MAX = 1 + Math.max(...TYPES.map((each) => each?.fields.width ?? 0))
 const writer = new MsgpackWriter();
 
 /**
- * The bytes of a command, at most REQUEST_BYTES_MAX.
- * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: decodeCommand would refuse it
+ * Encodes a command, in at most REQUEST_BYTES_MAX bytes.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: decodeCommand would reject it
  */
 export function encodeCommand(command: Command): Uint8Array {
   const number = numberOf(command);
@@ -364,15 +364,15 @@ function decodeFor(purpose: 'request' | 'log', bytes: Uint8Array): Command {
   return command;
 }
 
-/** The bytes of a command, and the token that asks for it. */
+/** An encoded command, and the token that submitted it. */
 interface Asked {
   readonly token: TokenId;
   readonly command: Uint8Array;
 }
 
 /**
- * Takes the token off a command that is `asked` with one, and decodes nothing else. Other bytes come back as
- * they are, without a token.
+ * Strips the token from a command that is wrapped in an `asked` command, and decodes nothing else. Any other bytes are
+ * returned unchanged, without a token.
  */
 export function splitAsked(bytes: Uint8Array): Asked {
   if (bytes[1] === ASKED) {
@@ -427,7 +427,7 @@ function numberOf(command: Command): number {
   return number;
 }
 
-/** The lowest type whose level has everything that is in the transaction. */
+/** The lowest type number whose cluster version supports everything in the transaction. */
 function numberOfTxn(command: TxnCommand): number {
   const level = levelOfTxn(command);
   const number = TXN_NUMBERS.find((each) => (TYPES[each]?.level ?? 0) >= level);
@@ -476,7 +476,7 @@ function text(what: string, bytesMax: number): Codec<string> {
   );
 }
 
-/** A command inside another. The types in `refused` must not be inside, so that nesting has an end. */
+/** A command nested in another. The types in `refused` are not allowed inside, which bounds the nesting depth. */
 function inner(...refused: readonly Command['type'][]): Codec<Uint8Array> {
   return codec(
     (out, bytes) => {
@@ -491,7 +491,10 @@ function inner(...refused: readonly Command['type'][]): Codec<Uint8Array> {
   );
 }
 
-/** The command inside a guarded one, as a nested array. It must not need a higher level than the guard does. */
+/**
+ * The command inside a guarded command, as a nested array. It must not require a higher cluster version than the guard
+ * does.
+ */
 function guardable(): Codec<GuardableCommand> {
   const check = ({ name, level }: CommandType): void => {
     if (level > GUARDS_LEVEL || !GUARDABLE_TYPES.some((each) => each === name))
@@ -511,7 +514,7 @@ function guardable(): Codec<GuardableCommand> {
   );
 }
 
-/** The command inside an `asked` one. It may be as long as any other, apart from the few bytes around it. */
+/** The command inside an `asked` command. It may be as long as any other, apart from the few bytes of the wrapper. */
 function wrapped(): Codec<Uint8Array> {
   return { ...inner('asked'), write: (out, bytes) => out.bin(bytes) };
 }

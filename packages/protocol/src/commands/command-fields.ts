@@ -1,6 +1,6 @@
 /**
- * Fields that several commands have, and their checks, which are the same for writing and reading. Refusals
- * are KVD_BAD_REQUEST, or KVD_TOO_LARGE when a length exceeds its bound.
+ * Fields shared by several commands, and their validation, which is the same for encoding and decoding. Errors are
+ * KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit.
  */
 import type { Origin } from './parts.js';
 import { KvdError } from '../errors.js';
@@ -87,7 +87,7 @@ export function checkTtl(ttlMs: number): void {
   throw new KvdError('KVD_BAD_REQUEST', message);
 }
 
-/** Checks how long a new lease lasts at first. `leftMs` 0: for all of `ttlMs`. */
+/** Validates the initial remaining TTL of a new lease. `leftMs` 0 means the full `ttlMs`. */
 export function checkLeft(leftMs: number, ttlMs: number): void {
   if (leftMs >= 0 && leftMs <= ttlMs && Number.isInteger(leftMs)) return;
   throw new KvdError('KVD_BAD_REQUEST', `of ${ttlMs} ms a lease cannot have ${leftMs} ms left`);
@@ -123,7 +123,7 @@ export const keyCodec: Codec<Uint8Array> = codec((out, bytes) => {
   out.bin(bytes);
 }, readKey);
 
-/** Bytes up to a length. Longer ones are refused when they are written, too. */
+/** A byte string with a maximum length, which is enforced on encoding as well as decoding. */
 export function sized(what: string, bytesMax: number): Codec<Uint8Array> {
   return codec(
     (out, bytes) => {

@@ -1,4 +1,4 @@
-/** Tells a command's type, session and level without decoding all of it, and replaces its origin. */
+/** Reads a command's type, session and required cluster version without fully decoding it, and replaces its origin. */
 import { PRINCIPAL_BYTES_MAX, REASON_BYTES_MAX } from '../limits.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import {
@@ -17,17 +17,17 @@ import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 /** First byte of a MessagePack array of up to 15 values; the low bits are their number. */
 const FIXARRAY = 0x90;
 
-/** What a replica needs to know of a command to pass it on. */
+/** What a replica needs from a command to forward it. */
 export interface CommandPeek {
   readonly type: Command['type'];
-  /** 0 if the command has no session. So is `sequence`. */
+  /** 0 if the command has no session, in which case `sequence` is 0 too. */
   readonly session: SessionId;
   readonly sequence: number;
 }
 
 /**
- * The type and origin of a command. A noted command has the origin of the command in it. An `asked` command has
- * both from the command in it.
+ * Returns the type and origin of a command. A `noted` command has the origin of its inner command. An `asked` command
+ * has both the type and the origin of its inner command.
  * @throws KvdError KVD_BAD_REQUEST: the bytes do not begin like a command
  */
 export function peekCommand(bytes: Uint8Array): CommandPeek {
@@ -42,10 +42,10 @@ export function peekCommand(bytes: Uint8Array): CommandPeek {
 }
 
 /**
- * May the command be proposed again while the outcome of an earlier attempt is open? Yes if the state
- * recognises the second one by the session's sequence or the idempotency key, or if applying it twice does no
- * harm. An open-session that is applied twice leaves a session that nobody uses, which expires. False for
- * bytes that are no command.
+ * Returns whether the command may be proposed again while the outcome of an earlier attempt is unknown. It may if the
+ * state machine detects the duplicate by session sequence or idempotency key, or if applying it twice is harmless. An
+ * open-session that is applied twice leaves an unused session, which expires. Returns false for bytes that are not a
+ * command.
  */
 export function isRetrySafe(bytes: Uint8Array): boolean {
   const reader = new MsgpackReader(bytes, 'request');
@@ -58,15 +58,15 @@ export function isRetrySafe(bytes: Uint8Array): boolean {
   }
 }
 
-/** The level that a command needs (levels.ts); 0 for bytes that are no command. */
+/** The cluster version that a command requires (levels.ts); 0 for bytes that are not a command. */
 export function levelOfCommand(bytes: Uint8Array): number {
   const plain = plainTypeOf(bytes);
   return plain === undefined ? deepestLevel(bytes) : plain.level;
 }
 
 /**
- * Tells the type by the first two bytes. Undefined for commands that contain another, which need a closer
- * look.
+ * Determines the type from the first two bytes. Returns undefined for commands that wrap another, which need further
+ * decoding.
  */
 function plainTypeOf(bytes: Uint8Array): CommandType | undefined {
   const type = typeOfNumber(bytes[1] ?? 0);
@@ -74,7 +74,7 @@ function plainTypeOf(bytes: Uint8Array): CommandType | undefined {
   return isPlain && bytes[0] === (FIXARRAY | (1 + type.fields.width)) ? type : undefined;
 }
 
-/** The highest level that the command or one inside it needs. 0 for bytes that are no command. */
+/** The highest cluster version that the command or any nested command requires; 0 for bytes that are not a command. */
 function deepestLevel(bytes: Uint8Array): number {
   const reader = new MsgpackReader(bytes, 'request');
   try {
@@ -98,8 +98,8 @@ function readInnerOf(name: Command['type'], reader: MsgpackReader): Uint8Array {
   return readInner(reader, ['noted', 'keyed', 'asked']);
 }
 
-// Replaces the origin in an encoded command and leaves all other bytes as they are. So a client can check and
-// encode a transaction when it is called, and number it when it is sent.
+// Replaces the origin in an encoded command and leaves all other bytes unchanged. This lets a client validate and
+// encode a transaction when it is called, and assign its sequence number when it is sent.
 
 /** Longest form of the three numbers. */
 export const ORIGIN_BYTES_MAX = 27;

@@ -1,6 +1,7 @@
 /**
- * Commands and their results. A client encodes a command once, and those bytes go to the log, to the other
- * replicas and to the state. command-codec.ts has the bytes, packages/store what the commands do.
+ * The types of state machine commands and their results. A client encodes a command once, and those bytes go to the
+ * log, to the other replicas and to the state machine. command-codec.ts defines the encoding, and packages/store
+ * implements the commands.
  */
 import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
@@ -18,12 +19,12 @@ import type { LeaseId, Origin, Revision, SessionId } from './parts.js';
 
 export type * from './parts.js';
 
-/** Milliseconds on the cluster's clock. Only a leader that a majority confirms can move it. */
+/** Milliseconds on the cluster's clock. Only a leader confirmed by a majority can advance it. */
 export type ClusterMs = number & { readonly _flavour?: 'ClusterMs' };
 
 export type Comparison = '=' | '!=' | '<' | '>';
 
-/** Numbers of an entry that a transaction can compare. All are 0 for an absent key. */
+/** The numeric fields of an entry that a transaction can compare. All are 0 for an absent key. */
 export type CompareNumber = 'version' | 'create-revision' | 'mod-revision' | 'lease';
 
 /**
@@ -68,7 +69,7 @@ export type RangeCompare =
 export interface TxnCommand {
   readonly type: 'txn';
   readonly origin: Origin;
-  /** When all hold, and all of `ranges`, `success` is done, else `failure`. */
+  /** If all of these and all of `ranges` hold, `success` is applied; otherwise `failure`. */
   readonly compares: readonly Compare[];
   readonly ranges?: readonly RangeCompare[];
   readonly success: readonly TxnOperation[];
@@ -76,17 +77,20 @@ export interface TxnCommand {
 }
 
 /**
- * Applies `command` once, under this origin, if the preconditions hold at its place in the log. The result is that of a
- * transaction, or else `applied`. The etcd API uses it, where errors and headers must be exact.
+ * Applies `command` exactly once, under this origin, if the preconditions hold at its position in the log. The result
+ * is that of a transaction, or else `applied`. The etcd API uses it where errors and headers must be exact.
  */
 export interface GuardedCommand {
   readonly type: 'guarded';
   readonly origin: Origin;
   /** Fails with KVD_COMPACTED if the compact revision is at or above this one. 0: no precondition. */
   readonly historyFrom: Revision;
-  /** Fails with KVD_CONDITION_FALSE unless users and roles have changed exactly this often, plus one. 0: no precondition. */
+  /**
+   * Fails with KVD_CONDITION_FALSE unless this equals the auth revision: the number of changes to users and roles, plus
+   * one. 0: no precondition.
+   */
   readonly authRevision: number;
-  /** An origin of its own is ignored. */
+  /** The inner command's own origin is ignored. */
   readonly command: GuardableCommand;
 }
 
@@ -103,7 +107,7 @@ export interface ScheduleTime {
 export type Command = UnguardedCommand | GuardedCommand;
 
 type UnguardedCommand =
-  /** `principal`: who makes the session's changes, for the history. */
+  /** `principal`: the author recorded in the history for the session's changes. */
   | { readonly type: 'open-session'; readonly principal?: string }
   | { readonly type: 'keep-alive'; readonly session: SessionId }
   | { readonly type: 'close-session'; readonly session: SessionId }
@@ -121,28 +125,31 @@ type UnguardedCommand =
       readonly type: 'lease-grant';
       readonly origin: Origin;
       readonly ttlMs: number;
-      /** The id that the client chooses, from 1 to 2^63 - 1. It is refused if a lease has it. */
+      /** A client-chosen id, from 1 to 2^63 - 1. The grant is rejected if a lease already has it. */
       readonly id?: bigint;
-      /** Only with an id: time until the lease ends unless it is kept alive. Absent: `ttlMs`. */
+      /**
+       * Only with an id: the remaining TTL, after which the lease expires unless it is renewed. Defaults to `ttlMs`.
+       */
       readonly leftMs?: number;
     }
-  /** Ends the lease and deletes its keys. */
+  /** Revokes the lease and deletes its keys. */
   | { readonly type: 'lease-revoke'; readonly origin: Origin; readonly lease: LeaseId }
   | { readonly type: 'lease-keep-alive'; readonly lease: LeaseId }
-  /** Sent by the leader when leases are due. The state checks again whether they are. */
+  /** Proposed by the leader when leases have expired. The state machine checks their expiry again. */
   | { readonly type: 'expire-leases'; readonly leases: readonly LeaseId[] }
   /**
-   * Sent by the leader when time has brought something, or work was left over in these queues. The state checks again
-   * what is due. `times`: of schedules that are due at `atMs`, with the time of the next job; 0: there is none.
+   * Runs the queue timers. Proposed by the leader when a timer is due or work is left over in these queues. The state
+   * machine checks again what is due. `times`: the schedules that are due at `atMs`, each with the time of its next
+   * job, or 0 if there is none.
    */
   | {
       readonly type: 'tend-queues';
       readonly queues: readonly string[];
       readonly times: readonly ScheduleTime[];
     }
-  /** Forgets old versions at or below `revision`. */
+  /** Compacts the history: discards old versions at or below `revision`. */
   | { readonly type: 'compact'; readonly revision: Revision }
-  /** The same for the keys of programs alone (programs.ts). */
+  /** The same, for the system keyspace only (programs.ts). */
   | { readonly type: 'compact-programs'; readonly revision: Revision }
   /** Sets how much history the cluster keeps. 0: no bound of that kind. */
   | {
@@ -160,13 +167,13 @@ type UnguardedCommand =
       readonly keepMs: number;
     }
   /**
-   * Asks what became of an operation. If it was not done yet, it never will be (PROTOCOL, "Exactly once").
+   * Queries the outcome of an operation. If it has not been applied yet, it never will be (PROTOCOL, "Exactly once").
    */
   | { readonly type: 'outcome'; readonly session: SessionId; readonly sequence: number }
   | { readonly type: 'keyed-outcome'; readonly idempotencyKey: Uint8Array }
-  /** Does `command` once for all requests with this idempotency key. `command` is not keyed itself. */
+  /** Applies `command` once for all requests with this idempotency key. `command` is not itself keyed. */
   | { readonly type: 'keyed'; readonly idempotencyKey: Uint8Array; readonly command: Uint8Array }
-  /** Does `command`, a mutation, and notes in the history who made the change and why. Empty: not said. */
+  /** Applies `command`, a mutation, and records the author and reason in the history. Empty means not given. */
   | {
       readonly type: 'noted';
       readonly principal: string;
@@ -174,7 +181,8 @@ type UnguardedCommand =
       readonly command: Uint8Array;
     }
   /**
-   * Does `command` with the rights of a token. Only replicas make this command, around what a client sent.
+   * Applies `command` with the permissions of a token. Only replicas create this command, as a wrapper around what a
+   * client sent.
    */
   | { readonly type: 'asked'; readonly token: TokenId; readonly command: Uint8Array }
   | {
@@ -187,14 +195,14 @@ type UnguardedCommand =
       readonly password?: Password | null;
       readonly quota?: QuotaUpdate;
     }
-  /** Gives the token another secret. The old one is worth nothing from then on. */
+  /** Rotates the token's secret. The old secret is invalid from then on. */
   | {
       readonly type: 'token-rotate';
       readonly origin: Origin;
       readonly name: string;
       readonly token: TokenId;
     }
-  /** Gives the token other rights. Its secret and its password stay. */
+  /** Replaces the token's permissions. Its secret and password are unchanged. */
   | {
       readonly type: 'token-update';
       readonly origin: Origin;
@@ -202,10 +210,10 @@ type UnguardedCommand =
       readonly rights: RightsUpdate;
       /** Absent: none. */
       readonly more?: MoreRights;
-      /** Absent: it stays. */
+      /** Absent: unchanged. */
       readonly quota?: QuotaUpdate;
     }
-  /** Changes the limits of a token, and leaves its rights. What is null stays. */
+  /** Changes a token's limits but not its permissions. Null fields are left unchanged. */
   | {
       readonly type: 'token-limit';
       readonly origin: Origin;
@@ -213,14 +221,14 @@ type UnguardedCommand =
       readonly limits: Pick<RightsUpdate, 'endsMs' | 'rate'>;
       readonly quota: QuotaUpdate;
     }
-  /** Gives the token another password. Logins by the old one end. */
+  /** Changes the token's password. Logins made with the old one become invalid. */
   | {
       readonly type: 'token-password';
       readonly origin: Origin;
       readonly name: string;
       readonly password: Password;
     }
-  /** Gives the token a role, or takes it away. */
+  /** Grants a role to the token, or revokes it. */
   | {
       readonly type: 'token-role';
       readonly origin: Origin;
@@ -229,9 +237,9 @@ type UnguardedCommand =
       readonly given: boolean;
     }
   | { readonly type: 'role-create'; readonly origin: Origin; readonly role: string }
-  /** Also takes the role away from all tokens. */
+  /** Also revokes the role from all tokens. */
   | { readonly type: 'role-delete'; readonly origin: Origin; readonly role: string }
-  /** Adds a right to a role, instead of the one for the same range; or takes away the one for this range. */
+  /** Grants a permission to a role, replacing any for the same range; or revokes the permission for this range. */
   | {
       readonly type: 'role-grant';
       readonly origin: Origin;
@@ -240,25 +248,25 @@ type UnguardedCommand =
       readonly given: boolean;
     }
   | { readonly type: 'token-revoke'; readonly origin: Origin; readonly name: string }
-  /** Turns rights on, and makes a token for an admin. If the name exists, its token is replaced. */
+  /** Enables authentication and creates an admin token. If the name exists, its token is replaced. */
   | {
       readonly type: 'auth-enable';
       readonly origin: Origin;
       readonly name: string;
       readonly token: TokenId;
     }
-  /** Turns rights on with the tokens that there are. One of them must be an admin's, and have no end. */
+  /** Enables authentication with the existing tokens. One of them must be an admin token that never expires. */
   | { readonly type: 'auth-resume'; readonly origin: Origin }
   | { readonly type: 'auth-disable'; readonly origin: Origin }
-  /** Adds the public key of a replica, by which all replicas check the logins there. */
+  /** Adds a replica's public key, with which all replicas verify the logins issued by that replica. */
   | { readonly type: 'login-key'; readonly origin: Origin; readonly key: Uint8Array };
 
 /**
- * What became of an operation:
- * - applied: it was done, with this result.
- * - never: it was not done and never will be.
- * - answered: its client has had the answer, which is forgotten.
- * - forgotten: its session is gone. It will not be done any more; whether it was done is not known.
+ * The outcome of an operation:
+ * - applied: it was applied, with this result.
+ * - never: it was not applied and never will be.
+ * - answered: its client has received the response, which has since been discarded.
+ * - forgotten: its session is gone. It can no longer be applied; whether it was applied is unknown.
  */
 export type OperationOutcome =
   | { readonly status: 'applied'; readonly result: CommandResult }
@@ -280,13 +288,16 @@ export type CommandResult =
       readonly results: readonly TxnOperationResult[];
     }
   | { readonly type: 'lease'; readonly lease: LeaseId; readonly ttlMs: number }
-  /** Of a guarded command that makes no revision: the current one, and the lease that it granted, or 0. */
+  /**
+   * The result of a guarded command that creates no revision: the current revision, and the lease that it granted, or
+   * 0.
+   */
   | { readonly type: 'applied'; readonly revision: Revision; readonly lease: LeaseId }
   | { readonly type: 'outcome'; readonly outcome: OperationOutcome }
-  /** The state has refused the command, which did nothing. */
+  /** The state machine rejected the command, which had no effect. */
   | { readonly type: 'error'; readonly code: ErrorCode; readonly message: string };
 
-/** The commands that change rights, and what replicas tell about them. */
+/** The commands that change authentication or permissions. */
 export type RightsCommand = Extract<
   Command,
   {
@@ -308,17 +319,19 @@ export type RightsCommand = Extract<
   }
 >;
 
-/** A change of rights, as replicas report it in the event rights-changed. */
+/** A permission change, as replicas report it in the event rights-changed. */
 export interface RightsChange {
   readonly what: RightsCommand['type'];
   /** The token that changed; empty: none. */
   readonly name: string;
-  /** The role that changed, or was given or taken; empty: none. */
+  /** The role that was changed, granted or revoked; empty for none. */
   readonly role: string;
-  /** Was a role, or a right of a role, given or taken? */
+  /** Whether a role, or a permission of a role, was granted (true) or revoked (false). */
   readonly given?: boolean;
-  /** All that the token may do from now on, or the one right of the role, in words. */
+  /**
+   * A human-readable description of all of the token's permissions from now on, or of the one permission of the role.
+   */
   readonly rights?: string;
-  /** The token that asked for it; empty: it came without one, or from the owner of a machine. */
+  /** The token that requested the change. Empty if the request had no token, or came from the owner of a machine. */
   readonly by: string;
 }

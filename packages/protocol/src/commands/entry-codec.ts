@@ -1,4 +1,4 @@
-/** The bytes of an entry, as part of results, responses and messages to watches. */
+/** The binary encoding of an entry, used in results, responses and watch messages. */
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
 import type { Entry } from './parts.js';

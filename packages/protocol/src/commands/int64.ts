@@ -1,14 +1,14 @@
-/** Signed numbers of 64 bits. They are decimal text, in values and on the wire. */
+/** Signed 64-bit integers. They are represented as decimal text, in values and on the wire. */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from '../msgpack/codec.js';
 
-/** Longest decimal number of 64 bits, with its sign. */
+/** The length of the longest 64-bit decimal integer, including its sign. */
 const DECIMAL_BYTES_MAX = 20;
 const DECIMAL = /^(0|-?[1-9][0-9]*)$/;
 const INT64_MIN = -(2n ** 63n);
 const INT64_MAX = 2n ** 63n - 1n;
 
-/** The number that a text stands for. Null unless it is the canonical decimal form of a number of 64 bits. */
+/** Parses an integer. Returns null unless the text is the canonical decimal form of a 64-bit integer. */
 export function parseInt64(text: string): bigint | null {
   if (text.length > DECIMAL_BYTES_MAX || !DECIMAL.test(text)) return null;
   const value = BigInt(text);

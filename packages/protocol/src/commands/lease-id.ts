@@ -1,6 +1,6 @@
 /**
- * Ids of leases that clients choose have up to 63 bits. kvd's own clients know leases by numbers of 53 bits, so
- * a lease with a longer id has a number, too. It follows from the id.
+ * Client-chosen lease ids have up to 63 bits. kvd's own clients identify leases by 53-bit numbers, so a lease with a
+ * longer id also has a number, which is derived from the id.
  */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from '../msgpack/codec.js';
@@ -10,8 +10,8 @@ import { int64, isInt64 } from './int64.js';
 const NUMBER_BITS = 52;
 
 /**
- * The number of the lease with this id: the id itself up to 2^53 - 1. Two longer ids that end with the same 52
- * bits have the same number, so only one of them can be a lease at a time.
+ * Returns the number of the lease with this id: up to 2^53 - 1, the id itself. Two longer ids with the same low 52 bits
+ * map to the same number, so only one of them can be in use at a time.
  */
 export function leaseNumber(id: bigint): LeaseId {
   if (id <= Number.MAX_SAFE_INTEGER) return Number(id);

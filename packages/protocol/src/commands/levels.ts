@@ -1,78 +1,84 @@
 /**
- * A level says which commands and configurations a version understands (PROTOCOL, "Levels"). A cluster has
- * the highest level that all its members understand; the configuration contains it. A command that needs a
- * level enters the log only where the configuration of its slot has that level. By level and release:
+ * Cluster versions ("levels" in identifiers). A cluster version defines which commands and configurations a release
+ * supports (PROTOCOL, "Levels"). A cluster runs at the highest version that all its members support, which is recorded
+ * in the configuration. A command that requires a version enters the log only in a slot whose configuration has that
+ * version. By cluster version and release:
  *
- *     0   0.1.0   what the first release has
+ *     0   0.1.0   the features of the first release
  *     1   0.2.0   a put that keeps the key's lease
- *     2   0.2.0   tokens and rights
- *     3   0.2.0   replicas tell each other of their work, and read the history backwards
- *     4   0.2.0   leases with ids that clients choose, compares of ranges
- *     5   0.3.0   replies that tell how far slots are chosen, transactions with many ranges, numbered tokens,
+ *     2   0.2.0   tokens and permissions
+ *     3   0.2.0   replicas report their work to each other, and read the history in reverse
+ *     4   0.2.0   client-chosen lease ids, range compares
+ *     5   0.3.0   replies that report how far slots are chosen, transactions with many ranges, numbered tokens,
  *                 heartbeats that overtake values, journals and queues, roles and passwords
- *     6   0.4.0   jobs that the state dispatches, quotas, a week of history
- *     7   0.5.0   what is new since then: each constant of this level says what needs it
+ *     6   0.4.0   job dispatch in the state machine, quotas, a week of history
+ *     7   0.5.0   everything since then: each constant of this version documents what requires it
  */
 
-/** The level that tokens need. */
+/** The cluster version that tokens require. */
 export const TOKENS_LEVEL = 2;
 
-/** Replicas of this level take messages between their owners. */
+/** From this cluster version on, replicas relay messages between their owners (the code that hosts each replica). */
 export const OWNERS_LEVEL = 3;
 
-/** The level that a read of the history backwards needs. */
+/** The cluster version that reading the history in reverse requires. */
 export const BACKWARDS_LEVEL = 3;
 
-/** The level of compares of ranges, and of leases with ids that clients choose. */
+/** The cluster version of range compares, and of client-chosen lease ids. */
 export const RANGES_LEVEL = 4;
 
-/** Replicas of this level say in a reply how far slots are chosen, and ask to be told of new ones at once. */
+/**
+ * From this cluster version on, replicas report in replies how far slots are chosen, and request immediate notification
+ * of newly chosen slots.
+ */
 export const PROMPT_LEVEL = 5;
 
-/** Replicas of this level take heartbeats on the connection that they dialled themselves. */
+/** From this cluster version on, replicas accept heartbeats on the connection that they dialed themselves. */
 export const AHEAD_LEVEL = 5;
 
-/** The level of transactions with many ranges, and of batches with more than 16. */
+/** The cluster version of transactions with many ranges, and of batches with more than 16. */
 export const MANY_RANGES_LEVEL = 5;
 
-/** From this level on, tokens have a number of their own, and their holders leave room for others. */
+/**
+ * From this cluster version on, each token has its own number, and its holders must leave capacity for other tokens.
+ */
 export const IDENTITY_LEVEL = 5;
 
-/** The level of everything that gives numbers: journals, and the orders of queues. */
+/** The cluster version of everything that assigns sequence numbers: journals, and the ordering of queues. */
 export const JOURNALS_LEVEL = 5;
 
-/** The level of roles, passwords, and rights by range. */
+/** The cluster version of roles, passwords, and permissions on key ranges. */
 export const ROLES_LEVEL = 5;
 
-/** From this level on, a client can ask for the level of the cluster. */
+/** From this cluster version on, a client can query the cluster version. */
 export const CLUSTER_VERSION_LEVEL = 7;
 
-/** The level of queues whose jobs the state hands out, with ids that nobody chooses. */
+/** The cluster version of queues whose jobs the state machine dispatches, and of generated job ids. */
 export const JOBS_LEVEL = 6;
 
-/** From this level on, the history of what programs keep (programs.ts) has a compact revision of its own. */
+/** From this cluster version on, the history of the system keyspace (programs.ts) has its own compact revision. */
 export const HISTORY_LEVEL = 6;
 
-/** From this level on, the history has the cluster's time, and revisions are found by theirs. */
+/** From this cluster version on, the history records the cluster's time, and revisions can be looked up by time. */
 export const TIMES_LEVEL = 6;
 
 /**
- * The level of what etcd's users need: a put that keeps the value of its key, leases for tokens that may write nothing, and
- * a count of the changes of rights.
+ * The cluster version of features for etcd compatibility: a put that keeps the key's value, leases for tokens without
+ * write permission, and a counter of permission changes.
  */
 export const ETCD_LEVEL = 6;
 
-/** From this level on, the state counts the keys of each token, and tokens can have a quota. */
+/** From this cluster version on, the state machine counts the keys of each token, and tokens can have a quota. */
 export const QUOTAS_LEVEL = 6;
 
 /**
- * From this level on, queues ignore malformed records, each step of a job is a key of its own, an attempt counts only once
- * its handler has started, and the jobs of a schedule count against a quota (JOBS.md).
+ * From this cluster version on, queues ignore malformed records, each step of a job has its own key, an attempt counts
+ * only once its handler has started, and the jobs of a schedule count against a quota (JOBS.md).
  */
 export const STRICT_QUEUES_LEVEL = 7;
 
-/** The level of guarded commands, whose preconditions are checked where they are applied. */
+/** The cluster version of guarded commands, whose preconditions are checked when they are applied. */
 export const GUARDS_LEVEL = 7;
 
-/** The highest level that this version understands. */
+/** The highest cluster version that this release supports. */
 export const LEVEL = 7;

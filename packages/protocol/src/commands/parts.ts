@@ -1,4 +1,4 @@
-/** What commands, operations and results are made of. */
+/** The basic types that commands, operations and results are built from. */
 
 /**
  * Number of mutations that have changed something in the cluster. Each such mutation makes a new revision.
@@ -6,25 +6,25 @@
 export type Revision = number & { readonly _flavour?: 'Revision' };
 
 /**
- * Log position at which the session was opened (slot * 2^16 + index in the batch), so it is never used again.
- * 0: no session.
+ * The log position at which the session was opened (slot * 2^16 + index in the batch), so an id is never reused. 0: no
+ * session.
  */
 export type SessionId = number & { readonly _flavour?: 'SessionId' };
 
 /**
- * Names a mutation, so that it is done once: if the same (session, sequence) comes again, it is answered with
- * the stored result (S8).
+ * Identifies a mutation for deduplication: if the same (session, sequence) arrives again, it gets the stored result
+ * (S8).
  */
 export interface Origin {
   readonly session: SessionId;
-  /** Number of the mutation in its session, from 1 on. 0 without a session. */
+  /** The mutation's sequence number in its session, starting at 1. 0 without a session. */
   readonly sequence: number;
-  /** The lowest sequence that the client still waits for. Results below it may be forgotten. */
+  /** The lowest sequence that the client is still waiting for. Results below it may be discarded. */
   readonly lowestUnanswered: number;
 }
 
 /**
- * Log position at which the lease was granted; or the number of an id that a client chose (lease-id.ts). 0: no
+ * The log position at which the lease was granted, or the number derived from a client-chosen id (lease-id.ts). 0: no
  * lease.
  */
 export type LeaseId = number & { readonly _flavour?: 'LeaseId' };
@@ -36,7 +36,7 @@ export interface Entry {
   readonly value: Uint8Array;
   readonly createRevision: Revision;
   readonly modRevision: Revision;
-  /** 1 for a key just created, and one more with every put. */
+  /** 1 for a newly created key; incremented by every put. */
   readonly version: number;
   /** 0: no lease. */
   readonly lease: LeaseId;

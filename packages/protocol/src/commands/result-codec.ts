@@ -1,6 +1,6 @@
 /**
- * The bytes of a command's result. They go to clients and to other replicas, and into the state, which
- * answers retries with them (S8). So this is also a format on disk, and numbers never change.
+ * The binary encoding of command results. They are sent to clients and other replicas, and stored in the state machine,
+ * which returns them for retries (S8). This is therefore also an on-disk format, and type numbers never change.
  */
 import { ERROR_CODES, type ErrorCode } from '../errors.js';
 import { MESSAGE_TEXT_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
@@ -117,7 +117,7 @@ export function partBytesHint(part: TxnOperationResult): number {
   return PART_BYTES + resultPayloadBytes(part);
 }
 
-/** The revision that a command made; 0: it changed nothing, or its result does not say. */
+/** The revision that a command created; 0 if it changed nothing, or if its result does not report one. */
 export function revisionMade(result: CommandResult): Revision {
   if (result.type === 'put') return result.revision;
   if (result.type === 'deleted') return result.deleted > 0 ? result.revision : 0;

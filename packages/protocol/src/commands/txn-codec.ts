@@ -1,6 +1,6 @@
 /**
- * The bytes of a transaction's conditions and operations, as part of its command (command-codec.ts). Numbers
- * never change. packages/protocol/src/operations describes the operations.
+ * The binary encoding of a transaction's conditions and operations, as part of its command (command-codec.ts). Type
+ * numbers never change. packages/protocol/src/operations defines the operations.
  */
 import { KvdError } from '../errors.js';
 import {
@@ -25,7 +25,7 @@ import { MANY_RANGES_LEVEL, RANGES_LEVEL } from './levels.js';
 /** Bytes of a condition or operation, besides its keys and values. */
 const PART_BYTES = 48;
 
-/** A transaction as data. When all `compares` and `ranges` hold, `success` is done, else `failure`. */
+/** A transaction as data. If all `compares` and `ranges` hold, `success` is applied; otherwise `failure`. */
 export type TxnParts = Pick<TxnCommand, 'compares' | 'ranges' | 'success' | 'failure'>;
 
 const target = word<Compare['target']>('target of a compare', [
@@ -88,12 +88,14 @@ interface RangeLimits {
 const FEW_RANGES: RangeLimits = { deletions: FEW_TXN_RANGES_MAX, compares: FEW_TXN_RANGE_COMPARES_MAX };
 const MANY_RANGES: RangeLimits = { deletions: TXN_RANGES_MAX, compares: TXN_RANGE_COMPARES_MAX };
 
-/** The limits of a level never change: members of an older release refuse what is beyond them. */
+/**
+ * The limits of a cluster version never change, because members running an older release reject anything beyond them.
+ */
 function limitsOf(level: number): RangeLimits {
   return level >= MANY_RANGES_LEVEL ? MANY_RANGES : FEW_RANGES;
 }
 
-/** The fields of a transaction's command without its origin, for commands of this level. */
+/** The fields of a transaction command, without its origin, for this cluster version. */
 export function txnFields(level: number): Codec<TxnParts> {
   const limits = limitsOf(level);
   const operations = list('operations', TXN_OPERATIONS_MAX, operationCodec(level));
@@ -131,7 +133,10 @@ export function txnBytesHint({ compares, ranges = [], success, failure }: TxnPar
   return bytes;
 }
 
-/** `level` is that of the command. @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
+/**
+ * `level` is the cluster version of the command.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
+ */
 export function checkTxn({ compares, ranges = [], success, failure }: TxnParts, level: number): void {
   const limits = limitsOf(level);
   checkCount('compares of ranges', ranges.length, limits.compares);
@@ -153,7 +158,7 @@ export function checkTxn({ compares, ranges = [], success, failure }: TxnParts, 
   }
 }
 
-/** The lowest level of a command that can hold the transaction. */
+/** The lowest cluster version whose command format can encode the transaction. */
 export function levelOfTxn({ ranges = [], success, failure }: TxnParts): number {
   let level = ranges.length === 0 ? 0 : RANGES_LEVEL;
   if (ranges.length > FEW_RANGES.compares) level = MANY_RANGES_LEVEL;

@@ -8,7 +8,9 @@ export const DAY_SECONDS = 86_400;
 
 const SUNDAY = 0;
 const SATURDAY = 6;
-/** Every date falls on every weekday within 40 years, also 29 February across a century that is no leap year. */
+/**
+ * Every date falls on every weekday within 40 years, even February 29 across a century year that is not a leap year.
+ */
 const SEARCHED_YEARS = 41;
 
 /** The first matching local time at or after `from`. Infinity: there is none. */

@@ -31,7 +31,10 @@ export interface CronFields {
   readonly years: Uint8Array | null;
   /** Whether a date must match both day fields. Otherwise one of them is enough. */
   readonly needsBothDays: boolean;
-  /** Vixie's term for a job with no leading `*` in its time of day. It decides what a change of the clocks does. */
+  /**
+   * Vixie's term for a job with no leading `*` in its time of day. It determines the behavior at daylight saving time
+   * (DST) transitions.
+   */
   readonly isFixedTime: boolean;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Turns the local times that match a cron expression into instants, by Vixie cron's rules for a change of the clocks.
- * All times are whole seconds since 1970.
+ * Converts the local times that match a cron expression into instants, following Vixie cron's rules for daylight saving
+ * time (DST) and other clock changes. All times are integer seconds since 1970.
  *
  * Rule: a wildcard job follows the wall clock. It misses skipped times, and runs again at repeated times.
  * Rule: a fixed-time job runs at the end of the gap if one of its times is skipped, and does not run at repeated times.

@@ -1,4 +1,4 @@
-/** Time zones as this runtime knows them, and advice for names that are abbreviations. */
+/** Looks up time zones in this runtime's time zone database, and suggests IANA names for abbreviations. */
 import { boundedCache } from './bounded-cache.js';
 
 export interface TimeZone {
@@ -69,7 +69,7 @@ const loadCached = boundedCache(CACHED_ZONES_MAX, (name): TimeZone | null => {
   };
 });
 
-/** No name or an empty one means UTC. Null: this runtime does not know the name. */
+/** A missing or empty name means UTC. Returns null if this runtime does not recognize the name. */
 export function findTimeZone(name: string | undefined): TimeZone | null {
   if (!name || name === 'UTC') return UTC;
   return name.length > NAME_LENGTH_MAX ? null : loadCached(name);
@@ -79,7 +79,7 @@ export function isAmbiguousTimeZone(name: string): boolean {
   return AMBIGUOUS_ABBREVIATIONS.has(name.toUpperCase());
 }
 
-/** What to write instead of a name that is refused. */
+/** Suggests a replacement for a rejected name. */
 export function timeZoneAdvice(name: string): string {
   const upper = name.toUpperCase();
   const names = AMBIGUOUS_ABBREVIATIONS.get(upper) ?? OTHER_ABBREVIATIONS.get(upper) ?? 'Europe/Berlin';

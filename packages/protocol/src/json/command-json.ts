@@ -1,4 +1,4 @@
-/** Tells in JSON what a command or request is about, without its values: for the console and `kvctl explain`. */
+/** Summarizes a command or request as JSON, without its values, for the console and `kvctl explain`. */
 import { isUtf8 } from 'node:buffer';
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, TxnCommand } from '../commands/commands.js';
@@ -6,9 +6,9 @@ import { needsOfOperation } from '../operations/operations.js';
 import type { Request } from '../requests/requests.js';
 import { type JsonFields, operationId } from './json.js';
 
-/** Longer keys are cut, since a batch may have thousands of commands. */
+/** Longer keys are truncated, because a batch may have thousands of commands. */
 const KEY_BYTES_SHOWN = 256;
-/** The most keys of a transaction that are named. */
+/** The maximum number of keys listed for a transaction. */
 const KEYS_SHOWN = 8;
 
 /**
@@ -29,7 +29,7 @@ export function requestSummary(request: Request): JsonFields {
   }
 }
 
-/** Describes a command as it is in the log. Bytes that are no command have the kind `unknown`. */
+/** Summarizes a command as it is stored in the log. Bytes that are not a command have the kind `unknown`. */
 export function commandSummary(bytes: Uint8Array): JsonFields {
   try {
     return summaryOf(decodeCommand(bytes));

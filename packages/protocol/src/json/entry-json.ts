@@ -1,4 +1,4 @@
-/** The JSON form of keys, values, entries and ids of leases; json.ts says what it is like. */
+/** The JSON encoding of keys, values, entries and lease ids; json.ts describes the conventions. */
 import { isUtf8 } from 'node:buffer';
 import type { Entry, LeaseId } from '../commands/parts.js';
 
@@ -23,7 +23,7 @@ export function leaseField(lease: LeaseId): Readonly<Record<string, string>> {
 }
 
 /**
- * Sets each field by itself. Joining smaller objects takes three times as long, and a scan has thousands of
+ * Assigns each field individually. Merging smaller objects takes three times as long, and a scan has thousands of
  * entries.
  */
 export function entryJson(entry: Entry, keysOnly = false): JsonFields {

@@ -27,19 +27,22 @@ function crashesOf({ notes }: Attempt): Partial<CrashRecord> {
   return (parseRecordJson(json ?? '') ?? {}) as Partial<CrashRecord>;
 }
 
-/** The number of the attempt, without the earlier ones that ended in a crash which another job may have caused. */
+/** The attempt number, not counting earlier attempts that ended in a crash that another job may have caused. */
 export function countedAttempt(job: Attempt): number {
   if (job.attempt === 1) return 1;
   const { excused } = crashesOf(job);
   return Math.max(1, job.attempt - (typeof excused === 'number' ? excused : 0));
 }
 
-/** Does this attempt have to run alone, because the job may be the one that crashes its workers? */
+/** Whether this attempt must run in isolation, because the job may be the one that crashes its workers. */
 export function isIsolated(job: Attempt): boolean {
   return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
 }
 
-/** In one line. @param more further fields */
+/**
+ * Returns the job as one line of JSON.
+ * @param more additional fields
+ */
 export function jobJson(job: StoredJob, more: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
   const record = membersOf(job.record);
@@ -62,6 +65,6 @@ export function jobJson(job: StoredJob, more: object = {}): string {
     if (value === undefined) return [name, undefined];
     return [name, value instanceof JsonText ? value.text : writeJson(value, name)];
   });
-  // In JSON, line ends occur only between values.
+  // In JSON, line breaks occur only between tokens.
   return joinJsonMembers([...Object.entries(fields), ...others]).replace(/[\r\n]+/g, ' ');
 }

@@ -1,6 +1,6 @@
 /**
- * Reads JSON objects that users wrote, field by field. Fields that are missing, unknown or of another type
- * are refused with KVD_BAD_REQUEST, and the message names the place.
+ * Validates user-supplied JSON objects field by field. Missing, unknown or mistyped fields are rejected with
+ * KVD_BAD_REQUEST, and the message gives the field's path.
  */
 import { KvdError } from '../errors.js';
 
@@ -15,9 +15,9 @@ export function readArray<T>(json: unknown, path: string, read: (item: unknown, 
 }
 
 /**
- * Decodes base64 as programs write it: with `+/` or `-_`, padded or not, in one line or in many. Null when the
- * text is anything else: Buffer.from() would skip unknown characters, and make another key of a typing error.
- * A blank within a line may be a `+` that was lost in a URL.
+ * Decodes the common variants of base64: with `+/` or `-_`, padded or not, on one line or many. Returns null for
+ * anything else: Buffer.from() would skip unknown characters, and so turn a typo into a different key. A space within a
+ * line may be a `+` that was lost in a URL.
  */
 export function parseBase64(text: string): Uint8Array | null {
   const digits = text
@@ -61,7 +61,7 @@ export class JsonObject {
     return this.has(name) ? this.fields[name] : undefined;
   }
 
-  /** Returns the value as peek() does. end() then knows the field. */
+  /** Returns the value as peek() does, and marks the field as consumed for end(). */
   take(name: string): unknown {
     this.left.delete(name);
     return this.peek(name);
@@ -79,12 +79,12 @@ export class JsonObject {
     if (!this.has(name)) refuseAt(this.at(name), `is missing (${name}, or ${encoded} for bytes)`);
     const text = this.take(name);
     if (typeof text !== 'string') return refuseAt(this.at(name), 'must be text');
-    // Half of a surrogate pair has no form in UTF-8, and would become another character.
+    // A lone surrogate has no UTF-8 encoding, and would become another character.
     if (!text.isWellFormed()) refuseAt(this.at(name), `is no valid text; ${encoded} takes any bytes`);
     return Buffer.from(text, 'utf8');
   }
 
-  /** A whole number from 0 on. */
+  /** Reads a non-negative integer. */
   wholeNumber(name: string): number {
     const value = this.take(name);
     if (Number.isSafeInteger(value) && (value as number) >= 0) return value as number;
@@ -101,7 +101,10 @@ export class JsonObject {
     }
   }
 
-  /** Refuses fields that were not taken. @param known The names of all fields, for the message */
+  /**
+   * Rejects any field that was not consumed.
+   * @param known The names of all valid fields, for the message
+   */
   end(known: string): void {
     for (const name of this.left) {
       refuseAt(this.at(name.slice(0, 64)), `is unknown here; known: ${known}`);

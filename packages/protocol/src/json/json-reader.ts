@@ -1,11 +1,11 @@
 /**
- * Reads JSON that people write. Unlike JSON.parse it says where and why a text is not valid, and on which
- * line each value is. Pure.
+ * A JSON parser for hand-written input. Unlike JSON.parse, it reports where and why a text is invalid, and the line of
+ * each value. Pure.
  */
 import { JSON_DEPTH_MAX } from '../limits.js';
 import { CODE_FENCE_PROBLEM, describeSpace, UNUSUAL_SPACE } from '../text/pasted-text.js';
 
-/** A text that is not valid JSON. `message` begins with the place. */
+/** A JSON syntax error. `message` begins with the position. */
 export class JsonError extends Error {
   override name = 'JsonError';
 
@@ -54,10 +54,7 @@ const CHARACTERS = /[ !#-[\]-\uffff]*/y;
 const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
 const WORD = /[^\s,:{}[\]"]{1,20}/y;
 
-/**
- * Reads the values of a text one after the other: JSON lines, or values that a program has printed over many
- * lines.
- */
+/** Reads a sequence of values from a text: JSON Lines, or pretty-printed values that span many lines. */
 export class JsonReader {
   private at = 0;
   private depth = 0;

@@ -105,7 +105,7 @@ export function joinJsonMembers(
   return `{${text}}`;
 }
 
-/** The JSON of a member, if it is a whole number from 0. */
+/** Returns a member's JSON if it is a non-negative integer. */
 export function ifWhole(json: string | undefined): string | undefined {
   const number = Number(json);
   return Number.isSafeInteger(number) && number >= 0 ? json : undefined;

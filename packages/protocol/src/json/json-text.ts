@@ -1,6 +1,6 @@
 /**
- * JSON that must arrive as it was sent. JSON.parse() rounds long numbers, and JSON.stringify() writes a Map as {} and
- * NaN as null. So text stays text (JsonText), and writeJson() refuses what JSON cannot hold. Pure.
+ * Lossless JSON handling. JSON.parse() rounds long numbers, and JSON.stringify() writes a Map as {} and NaN as null.
+ * Raw JSON is therefore kept as text (JsonText), and writeJson() rejects values that JSON cannot represent. Pure.
  */
 import { isDate } from 'node:util/types';
 import { KvdError } from '../errors.js';
@@ -8,12 +8,12 @@ import { JSON_DEPTH_MAX } from '../limits.js';
 import { JsonError, type JsonNode, JsonReader, parseJson } from './json-reader.js';
 import { jsonDepth } from './json-scan.js';
 
-/** A value as JSON that somebody has written: `new JsonText('{"user":1234567890123456789}')`. */
+/** A value given as raw JSON text: `new JsonText('{"user":1234567890123456789}')`. */
 export class JsonText {
-  /** Without the blanks around it. */
+  /** The text without surrounding whitespace. */
   readonly text: string;
 
-  /** @throws KvdError KVD_BAD_REQUEST: the text is no JSON */
+  /** @throws KvdError KVD_BAD_REQUEST: the text is not valid JSON */
   constructor(text: string) {
     this.text = String(text).trim();
     try {
@@ -24,15 +24,15 @@ export class JsonText {
     }
   }
 
-  /** The value, as far as JavaScript can hold it. */
+  /** The parsed value, as precisely as JavaScript can represent it. */
   parse(): unknown {
     return JSON.parse(this.text);
   }
 }
 
 /**
- * Writes a value as JSON.stringify() does, and a JsonText as it is. `path` names the value in errors.
- * @throws KvdError KVD_BAD_REQUEST: something in it would arrive as something else
+ * Serializes a value like JSON.stringify(), and a JsonText verbatim. `path` identifies the value in errors.
+ * @throws KvdError KVD_BAD_REQUEST: some part of it would not survive the round trip
  */
 export function writeJson(value: unknown, path: string): string {
   return write(value, path, '', []);
@@ -56,7 +56,7 @@ function write(given: unknown, path: string, name: string, around: readonly unkn
     return Object.is(value, -0) ? '-0' : `${value}`;
   }
   if (typeof value !== 'object') return refuse(typeof value);
-  // What JSON.rawJSON() of later versions of Node.js makes.
+  // A value created by JSON.rawJSON(), in later versions of Node.js.
   if ((JSON as { isRawJSON?: (value: unknown) => boolean }).isRawJSON?.(value))
     return (value as { readonly rawJSON: string }).rawJSON;
   if (around.includes(value)) refuse('it contains itself');
@@ -82,7 +82,7 @@ function tooDeep(path: string): KvdError {
 }
 
 /**
- * Reads JSON. The values of members called `name` become a JsonText each.
+ * Parses JSON, keeping the value of every member called `name` as a JsonText.
  * @throws JsonError
  */
 export function parseJsonKeeping(name: string, text: string): unknown {

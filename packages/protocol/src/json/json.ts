@@ -1,8 +1,8 @@
 /**
- * The JSON form of entries, events, leases and results, in kvctl and over HTTP. Bytes are text where they are
- * valid UTF-8 (`key`), else base64 under another name (`keyBase64`), so no key or value changes on the way.
- * Ids of leases and numbers of 64 bits are decimal text. Programs rely on the names of fields: add names, but
- * never change one. The manual is docs/HTTP.md.
+ * The JSON encoding of entries, events, leases and results, in kvctl and over HTTP. Bytes are written as text if they
+ * are valid UTF-8 (`key`), and otherwise as base64 under another name (`keyBase64`), so no key or value is altered.
+ * Lease ids and 64-bit integers are decimal strings. Applications depend on the field names: add names, but never
+ * change one. The manual is docs/HTTP.md.
  */
 import type { CommandResult, OperationOutcome } from '../commands/commands.js';
 import { txnOperationJson } from '../operations/operations.js';
@@ -24,7 +24,7 @@ export function eventJson(event: KvEvent): JsonFields {
   return { type: 'delete', ...bytesField('key', event.key), modRevision: event.modRevision, ...previous };
 }
 
-/** `details`: when it was made and by whom, as far as that is known. */
+/** `details`: include the entry's time and author, if known. */
 export function journalEntryJson(
   { index, value, wallMs, principal }: JournalEntry,
   details: boolean,
@@ -105,13 +105,13 @@ export function outcomeJson(outcome: OperationOutcome): JsonFields {
   return { status: 'applied', error: { code: result.code, message: result.message } };
 }
 
-/** Reads errors as kvd writes them over HTTP: {"code": "KVD_…", "message": "…"}. */
+/** An error as kvd encodes it over HTTP: {"code": "KVD_…", "message": "…"}. */
 export interface ErrorJson {
   readonly code: ErrorCode;
   readonly message: string;
 }
 
-/** Reads an error of kvd from JSON; null: it is something else. */
+/** Parses a kvd error from JSON. Returns null for anything else. */
 export function readErrorJson(json: unknown): ErrorJson | null {
   if (typeof json !== 'object' || json === null) return null;
   const { code, message } = json as Readonly<Record<string, unknown>>;

@@ -1,17 +1,16 @@
 /**
- * Requests about members as JSON, over HTTP (POST /v1/members) and in a `members` request:
+ * The JSON encoding of membership requests, over HTTP (POST /v1/members) and in a `members` request:
  *
  *     {"change": {"type":"add","id":6,"promote":true,"replaces":3}, "plan": true, "force": false}
  *
- * `change` is one of these. Defaults are in brackets:
+ * `change` is one of these. Defaults are in parentheses:
  *
  *     {"type":"add","id":N}              promote (true), replaces (0)
  *     {"type":"remove"|"promote"|"demote"|"readmit","id":N}
- *     {"type":"move-leader"}             id (0: the fittest)
+ *     {"type":"move-leader"}             id (0: the best candidate)
  *     {"type":"accept-quorum","size":N}  0: a majority
  *
- * Fields that are missing, unknown or of another type are refused with KVD_BAD_REQUEST. The answer is a
- * MembersReport as JSON.
+ * Missing, unknown or mistyped fields are rejected with KVD_BAD_REQUEST. The response is a MembersReport as JSON.
  */
 import { JsonObject, refuseAt } from './json-object.js';
 import { MEMBERS_MAX, REPLICA_ID_MAX } from '../limits.js';
@@ -38,7 +37,10 @@ export function membersQueryJson({ change, plan, force }: MembersQuery): unknown
   return { ...(change !== null && { change: changeJson(change) }), plan, force };
 }
 
-/** Checks only that the answer looks like a report: replicas are trusted. @throws KvdError KVD_BAD_REQUEST */
+/**
+ * Checks only that the response looks like a report, because replicas are trusted.
+ * @throws KvdError KVD_BAD_REQUEST
+ */
 export function parseMembersReport(text: string): MembersReport {
   const report = parseJson(text);
   if (typeof report !== 'object' || report === null || !Array.isArray(Reflect.get(report, 'members')))

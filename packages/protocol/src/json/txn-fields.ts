@@ -1,4 +1,4 @@
-/** Reads the fields that conditions and operations of transactions have in JSON (txn-json.ts). */
+/** Parses the JSON fields shared by the conditions and operations of transactions (txn-json.ts). */
 import { checkKey, checkValue } from '../commands/command-fields.js';
 import type { LeaseId } from '../commands/parts.js';
 import { parseInt64 } from '../commands/int64.js';
@@ -63,7 +63,7 @@ export function readLease(fields: JsonObject): LeaseId {
   return lease ?? refuseAt(fields.at('lease'), 'must be the number of a lease, as grant gave it');
 }
 
-/** A number of 64 bits with sign, as text or as a number. */
+/** A signed 64-bit integer, as a string or a number. */
 export function readInt64(fields: JsonObject, name: string): bigint {
   const given = fields.take(name);
   const isExact = typeof given === 'string' || Number.isSafeInteger(given);

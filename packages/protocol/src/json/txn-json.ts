@@ -1,5 +1,5 @@
 /**
- * Transactions as JSON, for `kvctl txn`, scripts and POST /v1/txn:
+ * The JSON encoding of transactions, for `kvctl txn`, scripts and POST /v1/txn:
  *
  *     { "if":   [{ "key": "a", "exists": false }, { "key": "b", "value": "1", "op": "!=" },
  *                { "key": "c", "version" | "createRevision" | "modRevision" | "lease": 3, "op": ">" },
@@ -7,11 +7,11 @@
  *       "then": [{ "put": { "key": "a", "value": "1" } }, { "deletePrefix": { "prefix": "p/" } }, …],
  *       "else": [ … ] }
  *
- * The files in ../operations say which fields each operation has. A condition on a prefix or range holds when
- * it holds for all its keys; `count` is how many there are. `op` is =, !=, < or >, by default =. Bytes that are
- * not text are base64 in `keyBase64`, `valueBase64`, `prefixBase64` and so on. Misspelt names are refused, never
- * skipped: a missing condition could cause a write that nobody wanted. Refusals are KVD_BAD_REQUEST or KVD_TOO_LARGE and name the place:
- * `then[2].put.value: …`. json.ts has the form of the result.
+ * The files in ../operations define the fields of each operation. A condition on a prefix or range holds if it holds
+ * for all its keys; `count` is the number of keys. `op` is =, !=, < or >, by default =. Bytes that are not text are
+ * given as base64 in `keyBase64`, `valueBase64`, `prefixBase64` and so on. Misspelled names are rejected, never
+ * ignored: a missing condition could cause an unintended write. Errors are KVD_BAD_REQUEST or KVD_TOO_LARGE and give
+ * the path: `then[2].put.value: …`. json.ts defines the encoding of the result.
  */
 import type { Compare, CompareNumber, Comparison, RangeCompare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
@@ -30,7 +30,10 @@ const NUMBERS = {
 } as const satisfies Record<string, CompareNumber>;
 const NUMBER_NAMES = Object.keys(NUMBERS) as (keyof typeof NUMBERS)[];
 
-/** Parses the JSON of a transaction, for readTxnJson(). Data of jobs stays as it was sent. @throws JsonError */
+/**
+ * Parses the JSON of a transaction, for readTxnJson(). Job data is kept exactly as it was sent.
+ * @throws JsonError
+ */
 export function parseTxnBody(text: string): unknown {
   return parseJsonKeeping('data', text);
 }

@@ -1,6 +1,6 @@
 /**
- * Builds codecs from tables. A table names the fields of a value once, in the order in which they are
- * written. The writer, the reader and the number of fields follow from it.
+ * Declarative MessagePack codecs. A table lists the fields of a value once, in wire order; the encoder, the decoder and
+ * the field count are derived from it.
  */
 import { KvdError } from '../errors.js';
 import { MsgpackReader } from './msgpack-reader.js';
@@ -10,7 +10,10 @@ export interface Codec<T> {
   /** How many MessagePack values the codec writes. More than 1 for fields that have no array of their own. */
   readonly width: number;
   write(out: MsgpackWriter, value: T): void;
-  /** Byte arrays are views on the input. @throws KvdError as the reader's purpose says */
+  /**
+   * Byte arrays are views of the input.
+   * @throws KvdError with a code that depends on the reader's purpose
+   */
   read(reader: MsgpackReader): T;
 }
 
@@ -55,8 +58,8 @@ export function codec<T>(
 const writer = new MsgpackWriter();
 
 /**
- * Encodes a value by itself. `bytesHint`: about how many bytes it takes, so that a long one is not copied
- * while it grows.
+ * Encodes a standalone value. `bytesHint`: its approximate size, so that a large value is not copied as the buffer
+ * grows.
  * @throws KvdError KVD_INTERNAL: the value cannot be encoded
  */
 export function encodeAs<T>(of: Codec<T>, value: T, bytesHint = 0): Uint8Array {
@@ -76,7 +79,7 @@ export function decodeAs<T>(of: Codec<T>, bytes: Uint8Array, what: string): T {
   return value;
 }
 
-/** A whole number from 0 to `max`. `what` names the value in error messages, here and in all codecs below. */
+/** An integer from 0 to `max`. `what` identifies the value in error messages, here and in all codecs below. */
 export function uint(what: string, max = Number.MAX_SAFE_INTEGER): Codec<number> {
   return codec(
     (out, value) => out.uint(value),
@@ -105,7 +108,7 @@ export function str(what: string, bytesMax: number): Codec<string> {
   );
 }
 
-/** Text for people. Longer text is cut. */
+/** Human-readable text. Longer text is truncated. */
 export function message(what: string, bytesMax: number): Codec<string> {
   return codec(
     (out, value) => out.cutStr(value, bytesMax),
@@ -113,7 +116,7 @@ export function message(what: string, bytesMax: number): Codec<string> {
   );
 }
 
-/** A word out of a list, written as its index in `words`. '' marks an index that is not used. */
+/** A string enum, encoded as its index in `words`. '' marks an unused index. */
 export function word<W extends string>(what: string, words: readonly (W | '')[]): Codec<W> {
   return codec(
     (out, value) => out.uint(words.indexOf(value)),
@@ -145,7 +148,7 @@ export function list<T>(what: string, max: number, item: Codec<T>): Codec<readon
   );
 }
 
-/** Fields that are written into the array of their owner, without one of their own. */
+/** Fields that are inlined into the enclosing array. */
 export function fields<T extends object>(table: Fields<T>): FieldsCodec<T> {
   return new FieldsCodec<T>(table);
 }
@@ -202,7 +205,7 @@ interface Variant<U extends Tagged> {
   readonly fields: Codec<U>;
 }
 
-/** Values of several types. Each is an array of the type's number and the fields. */
+/** A tagged union. Each value is an array of its type number and its fields. */
 export class Union<U extends Tagged> implements Codec<U> {
   readonly width = 1;
   private readonly byType = new Map<string, Variant<U>>();

@@ -1,7 +1,7 @@
 /**
- * Identifiers of 128 bits, such as incarnations and cluster ids. They are 32 hex digits in the program, and
- * 16 raw bytes on the wire and on disk. Nearly every message contains one of the few that a cluster has, so
- * both directions remember the last ones: at most REMEMBERED_MAX, because a stranger may send any bytes.
+ * The codec for 128-bit identifiers, such as incarnations and cluster ids. They are 32 hex digits in memory, and 16 raw
+ * bytes on the wire and on disk. Nearly every message contains one of the few that a cluster has, so both directions
+ * cache the most recent ones. The caches are bounded, because an unauthenticated peer may send any bytes.
  */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from './codec.js';

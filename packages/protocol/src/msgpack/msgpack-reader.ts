@@ -1,17 +1,17 @@
 /**
- * Reads MessagePack by a schema: the caller says what must come next, and the reader returns it or refuses.
- * No byte of a peer, a client or a disk is trusted. Every length is checked against its bound and against the
- * bytes that are there, before anything is allocated. The depth of nesting is that of the calling code.
- * Values that no schema uses (maps, floats, negative numbers, extensions) are refused.
+ * A schema-driven MessagePack decoder: the caller states what must come next, and the reader returns it or rejects the
+ * input. No byte from a peer, a client or a disk is trusted. Every length is checked against its limit and against the
+ * remaining bytes before anything is allocated. The nesting depth is that of the calling code. Values that no schema
+ * uses (maps, floats, negative numbers, extensions) are rejected.
  *
- * It must never allocate by a length that it read, and never throw anything but KvdError.
+ * It must never allocate based on a length that it read, and never throw anything but KvdError.
  */
 import { KvdError } from '../errors.js';
 
 /**
- * Decides the codes of refusals. 'frame': the sender does not speak the protocol (KVD_BAD_FRAME). 'request':
- * a single request is not valid (KVD_BAD_REQUEST, or KVD_TOO_LARGE when a length exceeds its bound).
- * 'log': as 'request', for a command that a replica has already admitted. Checks that depend on the runtime are left out.
+ * Determines the error codes. 'frame': the sender does not speak the protocol (KVD_BAD_FRAME). 'request': a single
+ * request is invalid (KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit). 'log': like 'request', for a
+ * command that a replica has already admitted; checks that depend on the runtime are skipped.
  */
 export type ReaderPurpose = 'frame' | 'request' | 'log';
 
@@ -24,7 +24,7 @@ const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 export class MsgpackReader {
   private readonly bytes: Uint8Array;
-  /** Decides the codes of refusals. It changes while a request within a frame is read. */
+  /** Determines the error codes. It changes while a request within a frame is read. */
   purpose: ReaderPurpose;
   private readonly endOffset: number;
   /** Offset of the next byte to read. */
@@ -69,7 +69,7 @@ export class MsgpackReader {
     return length;
   }
 
-  /** Reads a whole number from 0 to `max` (2^53 - 1 by default), in any of the unsigned forms. */
+  /** Reads an integer from 0 to `max` (2^53 - 1 by default), in any of the unsigned formats. */
   readUint(what: string, max = Number.MAX_SAFE_INTEGER): number {
     const start = this.at;
     const value = this.uint(what);
@@ -93,7 +93,7 @@ export class MsgpackReader {
     return false;
   }
 
-  /** Reads at most `max` raw bytes. They are a view on the input: copy what is kept for long. */
+  /** Reads at most `max` raw bytes. They are a view of the input: copy them if they are kept for long. */
   readBin(what: string, max: number): Uint8Array {
     const length = this.binLength(what, max);
     const start = this.at;
@@ -126,8 +126,8 @@ export class MsgpackReader {
   }
 
   /**
-   * Skips one value of any kind. Works without recursion: an array of n values adds n to the number still to
-   * skip. As each takes at least one byte, a number above that of the bytes left is refused at once.
+   * Skips one value of any kind, without recursion: an array of n values adds n to the count still to skip. Each value
+   * takes at least one byte, so a count above the number of remaining bytes is rejected immediately.
    */
   skipValue(what: string): void {
     let values = 1;
@@ -149,7 +149,7 @@ export class MsgpackReader {
     if (this.at !== this.endOffset) this.refuse(`${what}: ${this.remaining} bytes too many`, this.at);
   }
 
-  /** Refuses what was read, for a reason that is not a matter of types. */
+  /** Rejects the input for a reason other than a type mismatch. */
   refuse(message: string, offset = this.at): never {
     const code = this.purpose === 'frame' ? 'KVD_BAD_FRAME' : 'KVD_BAD_REQUEST';
     throw new KvdError(code, `${message} (byte ${offset})`);

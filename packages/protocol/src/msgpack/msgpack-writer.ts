@@ -1,9 +1,9 @@
 /**
- * Writes MessagePack without arrays or objects in between: callers write headers and values in order. It
- * writes into a slab and returns views on it, so that each byte is copied once, and a message allocates
- * nothing but its view. Bytes that were returned are never written to again.
+ * A streaming MessagePack encoder that builds no intermediate arrays or objects: callers write headers and values in
+ * order. It writes into a slab and returns views of it, so that each byte is copied once, and a message allocates
+ * nothing but its view. Bytes that were returned are never overwritten.
  *
- * begin(), writes and finish() must happen in one turn of the event loop. After an error in between, the next
+ * begin(), the writes and finish() must happen in one turn of the event loop. After an error in between, the next
  * begin() starts over.
  */
 import { KvdError } from '../errors.js';
@@ -20,7 +20,7 @@ export class MsgpackWriter {
   private start = 0;
   private at = 0;
 
-  /** `isForClients`: leaves out fields that clients of earlier releases do not know. */
+  /** `isForClients`: omit fields that clients of earlier releases do not support. */
   constructor(readonly isForClients = false) {}
 
   /**
@@ -50,7 +50,10 @@ export class MsgpackWriter {
     else this.header(0xdc, 0xdd, length);
   }
 
-  /** Writes a whole number from 0 to 2^53 - 1. @throws KvdError KVD_INTERNAL: any other number */
+  /**
+   * Writes an integer from 0 to 2^53 - 1.
+   * @throws KvdError KVD_INTERNAL: any other number
+   */
   uint(value: number): void {
     this.reserve(HEADER_BYTES_MAX);
     if (value < 0x80 && value >= 0 && Number.isInteger(value)) this.slab[this.at++] = value;
@@ -86,7 +89,7 @@ export class MsgpackWriter {
     this.cutStr(text, bytesMax);
   }
 
-  /** As str(), but cuts longer text between two characters. For messages to people. */
+  /** Like str(), but truncates longer text at a character boundary. For human-readable messages. */
   cutStr(text: string, bytesMax: number): void {
     // One UTF-16 unit takes at most three bytes of UTF-8.
     const roomBytes = Math.min(bytesMax, text.length * 3);

@@ -1,25 +1,25 @@
 /**
- * What is not on the way of every request, such as greetings and reports, is written and read by @msgpack/msgpack.
- * Strangers may send it: lengths have limits, and what was read has to fit a pattern.
+ * Codecs for messages outside the hot path, such as handshakes and reports, based on @msgpack/msgpack. Unauthenticated
+ * peers may send them, so lengths are limited, and the decoded value must match a pattern.
  */
 import { decodeMulti, encode } from '@msgpack/msgpack';
 import { isUtf8 } from 'node:buffer';
 import { MEMBERS_MAX } from '../limits.js';
 import { type Codec, codec } from './codec.js';
 
-/** In a pattern: an identifier, which is 32 hex digits in the program and 16 bytes when it is written. */
+/** In a pattern: an identifier, which is 32 hex digits in memory and 16 bytes when encoded. */
 export const ID = 'id';
 /** As ID, or '' for one that is not known. */
 export const ID_OR_NONE = 'id or none';
 const ID_BYTES = 16;
-/** The longest list: all members, and as many strangers. */
+/** The maximum list length: all members, plus as many non-members. */
 const ITEMS_MAX = 2 * MEMBERS_MAX;
 /** The most bytes that an item of a list takes besides its text. */
 const ITEM_BYTES = 64;
 
 /**
- * Fields as in the pattern, in its order. A number there is the highest that is allowed, other values are examples of
- * their types, and a list has one item. Longer text and longer lists are cut when they are written.
+ * Encodes the fields of the pattern, in its order. In the pattern, a number is the maximum allowed, other values are
+ * examples of their types, and a list has one item. Longer text and longer lists are truncated on encoding.
  */
 export function packed<T extends object>(what: string, textBytesMax: number, pattern: T): Codec<T> {
   const width = Object.keys(pattern).length;
@@ -29,7 +29,7 @@ export function packed<T extends object>(what: string, textBytesMax: number, pat
       for (const field of toPlain(value, pattern, textBytesMax) as unknown[]) out.raw(encode(field));
     },
     (reader) => {
-      // Cuts off what cannot belong to a valid value, before the library reads it.
+      // Drop the bytes that cannot belong to a valid value before the library parses them.
       const bytes = reader.takeValues(width, what).subarray(0, ITEMS_MAX * (textBytesMax + ITEM_BYTES));
       try {
         const raw = decodeMulti(bytes, {
@@ -46,7 +46,7 @@ export function packed<T extends object>(what: string, textBytesMax: number, pat
   );
 }
 
-/** Makes arrays of objects, and bytes of identifiers. */
+/** Converts objects to arrays, and identifiers to bytes. */
 function toPlain(value: unknown, pattern: unknown, textBytesMax: number): unknown {
   if (Array.isArray(pattern))
     return (value as unknown[]).slice(0, ITEMS_MAX).map((item) => toPlain(item, pattern[0], textBytesMax));
@@ -61,8 +61,8 @@ function toPlain(value: unknown, pattern: unknown, textBytesMax: number): unknow
 }
 
 /**
- * The opposite. In `raw` text is bytes, because the library reads text that is not UTF-8 as some other text.
- * @throws Error when `plain` does not fit the pattern
+ * The inverse conversion. `raw` has strings as bytes, because the library decodes invalid UTF-8 as some other text.
+ * @throws Error if `plain` does not match the pattern
  */
 function fromPlain(plain: unknown, raw: unknown, pattern: unknown): unknown {
   if (plain instanceof Uint8Array) {

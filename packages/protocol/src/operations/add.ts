@@ -1,4 +1,4 @@
-/** Adds to the number that is the value of a key. */
+/** The add operation: atomically increments the integer stored under a key. */
 import { type Bytes, ownedBytes, toInt64 } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { int64 } from '../commands/int64.js';
@@ -6,10 +6,7 @@ import { readInt64, readKey } from '../json/txn-fields.js';
 import { read, write } from '../rights/need.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
-/**
- * Adds to the signed decimal number of 64 bits that is the value. The key keeps its lease. An absent key
- * counts as 0.
- */
+/** Adds to the value, a signed 64-bit decimal integer. The key keeps its lease. An absent key counts as 0. */
 export interface Add {
   readonly type: 'add';
   readonly key: Uint8Array;
@@ -32,7 +29,7 @@ const result: ResultDescription<AddDone> = {
 
 export const add = {
   forms: [{ number: 2, level: 0, fields: { key: keyCodec, delta: int64('delta') } }],
-  // The sum reveals what the key held, so reading is needed, too.
+  // The sum reveals the key's previous value, so read permission is required too.
   needs: ({ key }) => [read(key), write(key)],
   result,
   json: {
@@ -43,7 +40,7 @@ export const add = {
     },
   },
   build: {
-    /** Adds to the decimal number of 64 bits that is the value. An absent key counts as 0. */
+    /** Adds to the value, a 64-bit decimal integer. An absent key counts as 0. */
     add: (key: Bytes, delta: number | bigint): Add => ({
       type: 'add',
       key: ownedBytes(key),

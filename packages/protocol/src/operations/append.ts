@@ -1,4 +1,4 @@
-/** Adds an entry to a journal. */
+/** The append operation: adds an entry to a journal. */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { valueCodec } from '../commands/command-fields.js';
 import { JOURNALS_LEVEL } from '../commands/levels.js';
@@ -10,7 +10,7 @@ import { uint } from '../msgpack/codec.js';
 import { newKey } from '../rights/need.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
-/** Stores a value under the next number of a journal. The state gives the number (journals.ts). */
+/** Stores a value under the next index of a journal. The state machine assigns the index (journals.ts). */
 export interface Append {
   readonly type: 'append';
   readonly journal: string;
@@ -19,7 +19,7 @@ export interface Append {
 
 export interface AppendDone {
   readonly type: 'appended';
-  /** The number of the entry. */
+  /** The index of the entry. */
   readonly index: number;
 }
 

@@ -1,4 +1,7 @@
-/** Reads what programs hand over: keys and values as text or bytes, ranges, numbers. Pure functions. */
+/**
+ * Pure functions that validate and convert API arguments: keys and values as text or bytes, ranges, options and
+ * numbers.
+ */
 import { isUint8Array } from 'node:util/types';
 import type { LeaseId } from '../commands/parts.js';
 import { KvdError } from '../errors.js';
@@ -8,7 +11,7 @@ import { prefixEnd } from '../prefix.js';
 /** A key or a value: text, which is encoded as UTF-8, or bytes. */
 export type Bytes = string | Uint8Array;
 
-/** A range of keys: those that match all of what is given. Nothing given: every key. */
+/** A key range: the keys that match all given fields. With no fields, every key. */
 export interface RangeOptions {
   readonly prefix?: Bytes;
   /** First key of the range. */
@@ -23,10 +26,10 @@ export interface KeyRange {
   readonly to: Uint8Array;
 }
 
-/** Options that bind no call, so that calls can share them. */
+/** Options that do not restrict what a call does, so that calls can share them. */
 const SHARED =
   'timeoutMs signal principal reason consistency inParts onPart keysOnly previous buffer progress';
-/** Conditions and bounds. A call that does not keep one refuses it. */
+/** Conditions and bounds. A call that does not honor one rejects it. */
 const BINDING =
   'ifUnchanged ifUnchangedSince ifAbsent ifRevision lease keepLease revision fromRevision at dryRun key prefix from to limit reverse';
 const IS_BINDING: ReadonlyMap<string, boolean> = new Map(
@@ -39,13 +42,14 @@ export class BadOption extends KvdError {}
 export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
 
 /**
- * Refuses what a call would ignore although it matters: conditions and bounds that are not among `kept`, and names
- * that may be misspelt ones. Undefined and false ask for nothing, except as `ifUnchanged`.
+ * Rejects options that a call would silently ignore although they matter: conditions and bounds that are not in the
+ * given list, and unknown names, which may be misspellings. Undefined and false count as not set, except for
+ * `ifUnchanged`.
  *
  * @throws KvdError KVD_BAD_REQUEST
  */
 export function checkOptions(options: unknown, kept: readonly string[] = []): void {
-  // Array.map() passes a number in this place.
+  // Array.map() passes a number in this position.
   if (typeof options !== 'object' || Array.isArray(options)) return;
   for (const name in options) {
     const isBinding = IS_BINDING.get(name);
@@ -64,10 +68,10 @@ export function checkOptions(options: unknown, kept: readonly string[] = []): vo
 export function toBytes(input: Bytes, what = 'key'): Uint8Array {
   if (typeof input === 'string') {
     if (input.isWellFormed()) return Buffer.from(input, 'utf8');
-    // UTF-8 has no form for it, so it would become U+FFFD, and different keys the same one.
+    // A lone surrogate has no UTF-8 encoding. It would become U+FFFD, and distinct keys would collide.
     throw bad(`the ${what} holds half of a surrogate pair, which is no text`);
   }
-  // Not instanceof: test runners have a realm with a Uint8Array of its own.
+  // Not instanceof: test runners use a separate realm with its own Uint8Array.
   if (isUint8Array(input)) return input;
   throw bad(`the ${what} must be a string or a Uint8Array, not ${input === null ? 'null' : typeof input}`);
 }
@@ -77,15 +81,15 @@ export function copyBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes);
 }
 
-/** Bytes that the caller cannot change any more. */
+/** Returns bytes that the caller can no longer modify, copying them if necessary. */
 export function ownedBytes(input: Bytes, what?: string): Uint8Array {
   const bytes = toBytes(input, what);
   return bytes === input ? copyBytes(bytes) : bytes;
 }
 
 /**
- * The keys that match all of prefix, from and to that are given. @throws KvdError KVD_BAD_REQUEST,
- * KVD_TOO_LARGE
+ * Returns the range of keys that match all of the given prefix, from and to.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function toRange(given: RangeOptions): KeyRange {
   // Copies: the range is used again for every page and every attempt, and the caller may reuse its arrays.

@@ -33,7 +33,10 @@ export const rangeDeletion = {
     },
   },
   build: {
-    /** Deletes the keys of a range. `{ prefix: '' }` means every key. LIMITS.md says how many a branch may have. */
+    /**
+     * Deletes the keys of a range. `{ prefix: '' }` means every key. LIMITS.md gives the maximum number of range
+     * deletions in a branch.
+     */
     deleteRange: (keys: RangeOptions): DeleteRange => ({ type: 'delete-range', ...toDeleteRange(keys) }),
     deletePrefix: (prefix: Bytes): DeleteRange => ({
       type: 'delete-range',

@@ -13,7 +13,7 @@ export interface Delete {
 
 export interface DeleteDone {
   readonly type: 'deleted';
-  /** Number of keys that were there. */
+  /** The number of keys deleted. */
   readonly deleted: number;
 }
 

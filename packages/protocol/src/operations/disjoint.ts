@@ -1,4 +1,4 @@
-/** Refuses branches that change a key twice, because a revision has one version of each key. */
+/** Rejects transaction branches that write a key twice, because a revision has only one version of each key. */
 import { KvdError } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
 import type { Need } from '../rights/need.js';
@@ -21,13 +21,13 @@ interface Written {
   readonly keys: readonly string[];
   readonly ranges: readonly TextRange[];
   /**
-   * Prefixes below which the state makes keys itself. Only the state can tell whether another operation names
-   * one of these.
+   * Prefixes under which the state machine generates keys. Only the state machine can determine whether another
+   * operation refers to one of those keys.
    */
   readonly places: readonly TextRange[];
 }
 
-/** The keys and ranges that operations write, as text, so that they can be compared fast. */
+/** The keys and ranges that operations write, as key strings for fast comparison. */
 function writtenBy(branch: readonly TxnOperation[]): Written {
   const keys: string[] = [];
   const ranges: TextRange[] = [];
@@ -53,11 +53,11 @@ export function rangesWritten(branch: readonly TxnOperation[]): number {
 }
 
 /**
- * Refuses operations that change a key twice in any state, and too many ranges.
+ * Rejects operations that would write a key twice in any state, and branches with too many ranges.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number): void {
-  // Most transactions are of one operation, and this is called for each of them on every replica.
+  // Fast path: most transactions have one operation, and this runs for each of them on every replica.
   if (branch.length < 2) return;
   const { keys, ranges, places } = writtenBy(branch);
   if (new Set(keys).size < keys.length) throw changedTwice();

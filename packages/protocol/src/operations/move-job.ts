@@ -1,4 +1,7 @@
-/** Ends a job, or gives it back (JOBS.md). Whoever deletes the key `job` takes it out of its queue. */
+/**
+ * The move-job operation: completes or fails a job, or returns it to the queue (JOBS.md). Deleting a job's key `job`
+ * removes it from its queue.
+ */
 import { sized } from '../commands/command-fields.js';
 import { JOBS_LEVEL } from '../commands/levels.js';
 import { KvdError } from '../errors.js';
@@ -13,19 +16,19 @@ import { checkOptionNames } from '../text/option-names.js';
 import { bounded, checkId, jobId, readName } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
-/** Where a job is. */
+/** The state of a job. */
 export type JobState = 'waiting' | 'delayed' | 'running' | 'failed' | 'done';
 
 /**
- * `waiting`: it may begin at once, and a failed one has all its attempts again. `delayed`: an attempt has failed, and
- * the next one begins after a pause.
+ * `waiting`: the job may start immediately, and a failed job gets all its attempts again. `delayed`: an attempt has
+ * failed, and the next one starts after a delay.
  */
 export type JobTarget = Exclude<JobState, 'running'>;
 
 const STATES = ['', 'waiting', 'delayed', 'running', 'failed', 'done'] as const;
 const TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
 
-/** Only a job that runs can go to `delayed`, `failed` and `done`. */
+/** Only a running job can move to `delayed`, `failed` or `done`. */
 export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
   readonly type: 'move-job';
   readonly queue: string;
@@ -36,11 +39,14 @@ export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
 }
 
 export interface MoveJobOptions {
-  /** Moves the job only if it runs, and has this claim: the `modRevision` of its key `running`. Default: in any case. */
+  /**
+   * Moves the job only if it is running with this claim: the `modRevision` of its key `running`. Default:
+   * unconditional.
+   */
   readonly claim?: number;
-  /** With `delayed`, and with `waiting` from cluster version 7 on: the pause in ms. */
+  /** With `delayed`, and with `waiting` from cluster version 7 on: the delay in ms. */
   readonly delayMs?: number;
-  /** With `done`: how long the job and its id stay, in ms. */
+  /** With `done`: how long the job and its id are retained, in ms. */
   readonly keepMs?: number;
   /** JSON: what the last attempt threw, or the result. Undefined: none. */
   readonly value?: unknown;
@@ -48,7 +54,7 @@ export interface MoveJobOptions {
 
 export interface JobMoved {
   readonly type: 'job-moved';
-  /** False: there is no such job, or somebody else has it. */
+  /** False if there is no such job, or another worker holds it. */
   readonly moved: boolean;
 }
 
@@ -103,7 +109,7 @@ export const moveJob = {
     },
   },
   build: {
-    /** Ends a job of a queue, or moves it on. For programs that work without `queue.work()`. */
+    /** Ends a job or moves it to another state. For applications that process jobs without `queue.work()`. */
     moveJob: make,
   },
 } satisfies OperationDescription<MoveJob, JobMoved>;

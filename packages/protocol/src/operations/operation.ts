@@ -1,6 +1,6 @@
 /**
- * The description of one operation of a transaction. Everything that has to know all operations reads it:
- * codecs, levels, rights, checks, JSON, kvctl and the client. What an operation does is in
+ * The descriptor of one transaction operation. All code that must handle every operation is driven by it: codecs,
+ * cluster versions, authorization, validation, JSON, kvctl and the client. The operations themselves are implemented in
  * packages/store/src/running/apply/txn.ts.
  */
 import type { JsonFields } from '../json/entry-json.js';
@@ -15,15 +15,15 @@ interface Tagged {
 /** Fields by their names, in the order in which they are written, or a codec. */
 type Table<T extends Tagged> = Fields<Omit<T, 'type'>> | Codec<T>;
 
-/** The bytes of an operation: an array of the number and the fields. */
+/** One binary encoding of an operation: an array of its type number and its fields. */
 export interface Form<Op extends Tagged> {
   /** The number never changes: it is in the logs of running clusters. */
   readonly number: number;
-  /** Only commands of this level or a higher one contain the form (levels.ts). */
+  /** Only commands of this cluster version or higher may contain this encoding (levels.ts). */
   readonly level: number;
-  /** Fields refuse what no operation may have, when they are written and when they are read. */
+  /** The field codecs reject invalid values, on both encoding and decoding. */
   readonly fields: Table<Op>;
-  /** Which operations have this form. Absent: all that are left. */
+  /** Selects the operations that use this encoding. If absent, all remaining ones. */
   readonly isFor?: (operation: Op) => boolean;
 }
 
@@ -40,16 +40,19 @@ export interface ResultDescription<Result extends Tagged> {
 }
 
 export interface OperationDescription<Op extends Tagged, Result extends Tagged> {
-  /** The first that fits is written. */
+  /** The first matching encoding is used. */
   readonly forms: readonly Form<Op>[];
   /**
-   * The keys that it reads or writes, and the leases that it uses. Rights follow from them. A branch may write
-   * each key once.
+   * The keys that the operation reads or writes, and the leases that it uses. The required permissions are derived from
+   * them. A branch may write each key only once.
    */
   readonly needs: (operation: Op) => readonly Need[];
   readonly result: ResultDescription<Result>;
-  /** Its names in JSON, each with what reads the fields. */
+  /** Its names in JSON, each with the function that parses its fields. */
   readonly json: Readonly<Record<string, (fields: JsonObject) => Op>>;
-  /** Its names in `op` of @kvd/client, each with what makes the operation of a program's arguments. */
+  /**
+   * Its names in `op` of @kvd/client, each with the function that builds the operation from the application's
+   * arguments.
+   */
   readonly build: Readonly<Record<string, (...given: never[]) => Op>>;
 }

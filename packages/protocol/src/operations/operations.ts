@@ -1,6 +1,6 @@
 /**
- * All operations of transactions. To add one, describe it in a file of its own and name it in `Operations` and
- * `DESCRIPTIONS`. The type checker then names the places that say what it does.
+ * The registry of transaction operations. To add one, describe it in its own file and list it in `Operations` and
+ * `DESCRIPTIONS`. The type checker then points out every place that must implement it.
  */
 import { KvdError } from '../errors.js';
 import type { JsonFields } from '../json/entry-json.js';
@@ -44,10 +44,11 @@ const DESCRIPTIONS = {
 };
 
 /**
- * Operations are done in order, and each sees what those before it did. A branch may change each key once.
+ * Operations are applied in order, and each sees the effects of the earlier ones. A branch may change each key only
+ * once.
  */
 export type TxnOperation = Operations[keyof Operations][0];
-/** One result for each operation of the branch that was done, in order. */
+/** One result for each operation of the branch that was applied, in order. */
 export type TxnOperationResult = Operations[keyof Operations][1];
 
 type Description = OperationDescription<TxnOperation, TxnOperationResult>;
@@ -70,12 +71,12 @@ function resultOf({ type }: TxnOperationResult): Result {
   return RESULTS.get(type) as Result;
 }
 
-/** A program in plain JavaScript may make an operation that there is not. */
+/** A caller in plain JavaScript may pass an operation type that does not exist. */
 function noOperation({ type }: TxnOperation): KvdError {
   return new KvdError('KVD_BAD_REQUEST', `no operation of a transaction is a '${type}'`);
 }
 
-/** The bytes of an operation's form. */
+/** The codec of one encoding of an operation. */
 interface FormBytes {
   readonly number: number;
   readonly level: number;
@@ -101,14 +102,14 @@ function formOf(operation: TxnOperation): FormBytes {
   throw noOperation(operation);
 }
 
-/** The level of the commands that may contain the operation. */
+/** The lowest cluster version whose commands may contain the operation. */
 export function levelOfOperation(operation: TxnOperation): number {
   return formOf(operation).level;
 }
 
 /**
- * The bytes of operations in a command of this level. Members of the level read the same commands, so none
- * may read an operation of a higher one.
+ * The codec for operations in a command of this cluster version. All members at that version must accept the same
+ * commands, so none may decode an operation of a higher version.
  */
 export function operationCodec(level: number): Codec<TxnOperation> {
   const byNumber: (FormBytes | undefined)[] = [];
@@ -160,7 +161,7 @@ export function resultPayloadBytes(result: TxnOperationResult): number {
   return resultOf(result).bytesHint?.(result) ?? 0;
 }
 
-/** The names of operations in JSON, each with what reads its fields. */
+/** The JSON names of operations, each with the function that parses its fields. */
 export const OPERATION_READERS: ReadonlyMap<string, (fields: JsonObject) => TxnOperation> = new Map(
   ALL.flatMap(([, { json }]) => Object.entries(json)),
 );
@@ -173,20 +174,20 @@ type Together<Union> = (Union extends unknown ? (each: Union) => void : never) e
   : never;
 
 /**
- * Operations of a transaction. A branch may change each key once. A get sees what the operations before it
- * did.
+ * Builders for the operations of a transaction. A branch may change each key only once. A get sees the effects of the
+ * operations before it.
  */
 export const op = Object.fromEntries(
   ALL.flatMap(([, { build }]) => Object.entries(build)).map(([name, build]) => [
     name,
     (...given: never[]) => {
       try {
-        // A program may give a condition to an operation that has no options.
+        // The caller may have passed a condition to an operation that takes no options.
         checkOptions(given[build.length]);
         return build(...given);
       } catch (error) {
         if (!(error instanceof BadOption)) throw error;
-        // The transaction is refused when it is committed, where programs expect that.
+        // Defer the error until the transaction is committed, where applications expect it.
         return {
           get type(): never {
             throw error;

@@ -1,4 +1,4 @@
-/** Stores a value. */
+/** The put operation: stores a value under a key. */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
 import { ETCD_LEVEL } from '../commands/levels.js';
@@ -10,14 +10,16 @@ import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.j
 import { ofLease, write } from '../rights/need.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
-/** `lease` 0: the key belongs to no lease from now on, or with `keepLease` to the one that it has. */
+/** `lease` 0 detaches the key from any lease, unless `keepLease` is set, which keeps its current lease. */
 export interface Put {
   readonly type: 'put';
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly lease: LeaseId;
   readonly keepLease?: true;
-  /** With this, the key must exist (KVD_NOT_FOUND), and keeps what is true here. Only etcd's clients ask for it. */
+  /**
+   * If set, the key must exist (KVD_NOT_FOUND), and keeps its value or lease as specified. Only etcd clients use this.
+   */
   readonly keeps?: Keeps;
 }
 
@@ -104,8 +106,8 @@ export const put = {
   },
   build: {
     /**
-     * Stores a value. `lease` is the id of the lease that the key belongs to from now on. Default: none, or
-     * with `keepLease` the one that the key has.
+     * Stores a value. `lease` is the id of the lease to attach the key to. Default: none, or the key's current lease if
+     * `keepLease` is set.
      */
     put: (
       key: Bytes,

@@ -1,6 +1,6 @@
 /**
- * The bytes between a client and a replica. A ws message holds one or more items, each a MessagePack array.
- * Numbers never change.
+ * The wire format between a client and a replica. A WebSocket message contains one or more items, each a MessagePack
+ * array. Type numbers never change.
  *
  * Client to replica:
  *
@@ -15,9 +15,9 @@
  *     [2, requestId, response]                           requestId 0: an error that ends the connection
  *     [3, watchId, message]                              message to a watch
  *
- * When the content of a request is not valid, the request is passed on as invalid and the rest of the ws
- * message is read. Bytes that do not fit the forms above end the connection with KVD_BAD_FRAME. The first two
- * fields of the first item are the same in all versions, so that another version is recognised
+ * If the content of a request is invalid, it is reported to the handler as invalid and the rest of the WebSocket
+ * message is still read. Bytes that do not match the formats above end the connection with KVD_BAD_FRAME. The first two
+ * fields of the first item are the same in all protocol versions, so that a version mismatch is detected
  * (KVD_PROTOCOL_VERSION).
  */
 import { KvdError } from '../errors.js';
@@ -66,7 +66,7 @@ export interface ClientHello {
   readonly name: string;
 }
 
-/** The replica's answer to the hello. Sent again whenever the leader or the members change. */
+/** The replica's response to the hello. Sent again whenever the leader or the membership changes. */
 export interface Welcome {
   readonly type: 'welcome';
   readonly protocolVersion: number;
@@ -151,9 +151,9 @@ function item<T>(number: number, second: number, content: Codec<T>, value: T, by
 }
 
 /**
- * Reads a client's message item by item, in order.
- * @throws KvdError KVD_BAD_FRAME, KVD_PROTOCOL_VERSION: the connection has to be closed. Earlier items were
- *   passed on.
+ * Decodes a client's message item by item, in order.
+ * @throws KvdError KVD_BAD_FRAME, KVD_PROTOCOL_VERSION: the connection must be closed. Earlier items have already been
+ *   passed to the handler.
  */
 export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler): void {
   const reader = new MsgpackReader(bytes);
@@ -184,9 +184,9 @@ export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler
 }
 
 /**
- * Reads a replica's message item by item, in order.
- * @throws KvdError KVD_BAD_FRAME, KVD_PROTOCOL_VERSION: the connection has to be closed. Earlier items were
- *   passed on.
+ * Decodes a replica's message item by item, in order.
+ * @throws KvdError KVD_BAD_FRAME, KVD_PROTOCOL_VERSION: the connection must be closed. Earlier items have already been
+ *   passed to the handler.
  */
 export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler): void {
   const reader = new MsgpackReader(bytes);

@@ -1,5 +1,6 @@
 /**
- * The history and the messages to watches, with their bytes, as part of responses and frames. Numbers never change.
+ * The types and binary encoding of the history and of watch messages, as used in responses and frames. Type numbers
+ * never change.
  */
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { errorCode, messageText } from '../commands/result-codec.js';
@@ -33,7 +34,7 @@ export const revision: Codec<Revision> = uint('revision');
 
 /** A change of one key. */
 export type KvEvent =
-  /** `previous` is what the key held before. Null when it was absent, or when that was not asked for. */
+  /** `previous` is the key's previous entry. Null if the key was absent, or if it was not requested. */
   | { readonly type: 'put'; readonly entry: Entry; readonly previous: Entry | null }
   | {
       readonly type: 'delete';
@@ -65,9 +66,9 @@ export const positionCodec = record('position', { revision, index: uint('index')
 export type HistoryPosition = Decoded<typeof positionCodec>;
 
 const noteFields = {
-  /** Wall-clock time of the leader, for people. */
+  /** The leader's wall-clock time, for display only. */
   wallMs: uint('wall-clock time'),
-  /** Id of the operation: a session and the number in it, or an idempotency key. */
+  /** The operation id: a session and a sequence number, or an idempotency key. */
   session: uint('session'),
   sequence: uint('sequence'),
   idempotencyKey: bin('idempotency key', IDEMPOTENCY_KEY_BYTES_MAX),
@@ -75,25 +76,28 @@ const noteFields = {
   reason: str('reason', REASON_BYTES_MAX),
 };
 
-/** The author, time and reason of a change. All but the time is as the client said. Empty or 0: not said. */
+/**
+ * The author, time and reason of a change. All fields but the time are as supplied by the client. Empty or 0 means not
+ * given.
+ */
 export interface RevisionNote extends Decoded<typeof noteFields> {
-  /** The cluster's time. Only replicas know it, from TIMES_LEVEL on. */
+  /** The cluster's time. Available only to replicas, from TIMES_LEVEL on. */
   readonly clusterMs?: ClusterMs;
 }
 
 export const noteCodec: Codec<RevisionNote> = record('note', noteFields);
 
-/** What a revision did to the keys that were asked for. */
+/** The changes that a revision made to the requested keys. */
 export const revisionCodec = record('revision', { revision, note: noteCodec, events });
 export type RevisionEvents = Decoded<typeof revisionCodec>;
 
-/** Asks for the changes to the keys k with from <= k < to, from a revision on. */
+/** Requests the changes to the keys k with from <= k < to, starting at a revision. */
 export const watchFields = {
   from: bin('from', KEY_BYTES_MAX),
   to: bin('to', RANGE_END_BYTES_MAX),
   /** The first revision to report. 0: the next one. */
   fromRevision: uint('from revision'),
-  /** Report with each event what the key held before. */
+  /** Include the key's previous entry in each event. */
   previous: bool('previous'),
 };
 export type WatchRequest = Decoded<typeof watchFields>;
@@ -110,8 +114,8 @@ const WATCH_MESSAGES = {
   /** All events up to `revision` were sent. `behind`: the client reads more slowly than events come. */
   progress: [3, { revision, behind: bool('behind') }],
   /**
-   * The watch is over. A new one from `resumeRevision` on misses nothing that is still kept. After
-   * KVD_COMPACTED the events before that are gone: read the current state, and watch from the revision after it.
+   * The watch has ended. A new watch from `resumeRevision` misses nothing that is still retained. After KVD_COMPACTED
+   * the events before that are gone: read the current state, and watch from the revision after it.
    */
   ended: [4, { code: errorCode, message: messageText, resumeRevision: uint('revision to resume from') }],
 } as const;

@@ -1,8 +1,10 @@
 /**
- * What clients ask replicas. The same requests come over /client, over HTTP, and forwarded from other replicas.
+ * The requests that clients send to replicas. The same requests arrive over /client, over HTTP, and forwarded from
+ * other replicas.
  *
- * Each request is described once, in REQUESTS: its number and fields on the wire, the rights that it needs, and the level
- * of the replicas that know it. Its type follows. Numbers never change. responses.ts has the answers.
+ * Each request is defined once, in REQUESTS: its type number and fields on the wire, the permissions that it requires,
+ * and the cluster version that supports it. Its TypeScript type is derived from that. Type numbers never change.
+ * responses.ts defines the responses.
  */
 import { decodeCommand } from '../commands/command-codec.js';
 import { readKey } from '../commands/command-fields.js';
@@ -66,7 +68,7 @@ export interface GetRequest {
 }
 
 /**
- * Reports the members and their state, and changes them if a change is given. Answered by the leader
+ * Reports the members and their state, and applies a membership change if one is given. Handled by the leader
  * (members.ts).
  */
 export interface MembersRequest extends MembersQuery {
@@ -84,7 +86,10 @@ const to = bin('to', RANGE_END_BYTES_MAX);
 /** Highest number of items in the page. 0: as many as fit. */
 const limit = uint('limit');
 
-/** Written by hand, because every put is one. The command goes to the log unchanged and is checked here. */
+/**
+ * Handwritten for speed, because every put is a mutate request. The command goes to the log unchanged, and is validated
+ * here.
+ */
 const mutate: Codec<MutateRequest> = codec(
   (out, request) => {
     out.uint(request.timeoutMs);
@@ -131,10 +136,10 @@ const members: Codec<MembersRequest> = codec(
   2,
 );
 
-/** The rights that a request needs. */
+/** The permissions that a request requires. */
 type Needs<Asked> = (request: Asked) => readonly Need[];
 
-/** `level`: only members of this level know the request. */
+/** `level`: the cluster version that members need to support the request. */
 function described<const Table>(
   number: number,
   table: Table,
@@ -144,12 +149,12 @@ function described<const Table>(
   return [number, table, needs, level];
 }
 
-/** What every read of the state begins with. */
+/** The fields that every read request begins with. */
 const reading = { timeoutMs, consistency };
 
 const REQUESTS = {
   mutate: described(1, mutate, ({ command }) => needsOfCommand(decodeCommand(command))),
-  // Clients read the key of one zero to learn the revision, or to see whether a replica is alive.
+  // Clients read the key consisting of one zero byte to get the current revision, or to check that a replica is alive.
   get: described(2, get, ({ key }) => (key.length === 1 && key[0] === 0 ? ANY_TOKEN : [read(key)])),
   /** Reads one page of a range, in order. */
   scan: described(
@@ -161,7 +166,7 @@ const REQUESTS = {
       limit,
       keysOnly: bool('keys only'),
       countOnly: bool('count only'),
-      /** As of a get. Requests for further pages name the revision of the first page. */
+      /** As for a get. Requests for further pages specify the revision of the first page. */
       revision,
       /** Return the last key first. */
       reverse: bool('reverse'),
@@ -172,23 +177,29 @@ const REQUESTS = {
   leases: described(
     4,
     { ...reading, lease: uint('lease'), after: uint('after') },
-    // The list has no keys, but it shows what others are doing.
+    // The list has no keys, but it reveals the activity of other tokens.
     ({ lease }) => (lease === 0 ? ADMIN : [{ type: 'lease', lease }]),
   ),
   /**
-   * Reads one page of what was done to the keys of a range, by whom and why. It begins at `start`; with revision 0, at the
-   * oldest that is kept. `limit` counts revisions.
+   * Reads one page of the change history of a range, with authors and reasons. It begins at `start`, or with revision 0
+   * at the oldest retained revision. `limit` counts revisions.
    */
   history: described(5, { ...reading, from, to, start: positionCodec, limit }, readsRange),
   members: described(6, members, () => ADMIN),
-  /** Asks whether rights are on and whose token came with the request, which everybody may. With `list`, for all tokens. */
+  /**
+   * Reports whether authentication is enabled and which token came with the request; this requires no permission. With
+   * `list`, reports all tokens.
+   */
   auth: described(
     7,
     { ...reading, list: bool('list') },
     ({ list }) => (list ? ADMIN : NOTHING),
     TOKENS_LEVEL,
   ),
-  /** As `history`, but the newest revision first, and only events before `before`. With revision 0 there, all. */
+  /**
+   * Like `history`, but with the newest revision first, and only events before `before`. If its revision is 0, all
+   * events.
+   */
   'history-back': described(
     8,
     { ...reading, from, to, before: positionCodec, limit },
@@ -196,8 +207,8 @@ const REQUESTS = {
     BACKWARDS_LEVEL,
   ),
   /**
-   * Asks how far the cluster is. The answer is a revision that covers everything that was acknowledged before, and
-   * nothing that is proposed later. It has the form of a get without an entry.
+   * Requests the cluster's current revision: one that covers everything acknowledged earlier, and nothing proposed
+   * later. The response has the form of a get without an entry.
    */
   now: described(9, { timeoutMs }, () => ANY_TOKEN, PROMPT_LEVEL),
   /** Reads one page of the journals whose names come after `after`. */
@@ -208,8 +219,8 @@ const REQUESTS = {
     JOURNALS_LEVEL,
   ),
   /**
-   * Reads one page of a journal, from the entry with the number `from` on; 0: from the first that is there. Refused with
-   * KVD_COMPACTED if that entry was there and the first one that still is comes behind it.
+   * Reads one page of a journal, starting at the entry with index `from`, or at the oldest retained entry if that is 0.
+   * Rejected with KVD_COMPACTED if that entry existed and the oldest retained entry comes after it.
    */
   journal: described(
     11,
@@ -225,11 +236,11 @@ const REQUESTS = {
       queue: nameCodec('queue'),
       /** Jobs of one state, in order; the job `name`; or those of the worker `name`. */
       of: word('kind of jobs', [...JOB_STATES, 'one', 'worker']),
-      /** Of a state: where to go on; empty: at the beginning. */
+      /** When listing a state: the cursor to continue from, or empty to start at the beginning. */
       name: str('name', 2 * JOB_ID_BYTES_MAX),
       /**
-       * Of a worker: only jobs with a higher claim. Waits until there is one, or the worker was touched, because it lost a
-       * job. With `one`, any number but 0 waits until the job has ended.
+       * For a worker: return only jobs with a higher claim. This is a long poll: it waits until there is such a job, or
+       * until the worker is touched because it lost a job. With `one`, any number but 0 waits until the job has ended.
        */
       after: uint('claim'),
       limit,
@@ -238,8 +249,8 @@ const REQUESTS = {
     JOBS_LEVEL,
   ),
   /**
-   * Asks for the last revision up to `atMs`. Refused where that cannot be decided: the message then names revisions.
-   * `nowMs` is what the clock of who asks shows; 0: it is not known.
+   * Looks up the last revision at or before `atMs`. Rejected if that is ambiguous; the message then lists the candidate
+   * revisions. `nowMs` is the caller's current time, or 0 if unknown.
    */
   'revision-at': described(
     13,
@@ -263,13 +274,13 @@ export type JobsRequest = RequestOf<'jobs'>;
 export type RevisionAtRequest = RequestOf<'revision-at'>;
 
 export interface ScanRequest extends RequestOf<'scan'> {
-  /** Only this process knows it: a page that comes from another replica has all entries. */
+  /** Local to this process and not sent on the wire: a page that comes from another replica has all entries. */
   readonly sieve?: Sieve;
 }
 
 /**
- * A filter that lets a scan leave out entries before they are decoded. It may let too many through, so these
- * are checked again.
+ * A prefilter that lets a scan skip entries before they are decoded. It may have false positives, so the entries that
+ * pass are checked again.
  */
 export interface Sieve {
   readonly inKeys: boolean;
@@ -279,8 +290,8 @@ export interface Sieve {
 }
 
 /**
- * A command that is not valid is refused with KVD_BAD_REQUEST or KVD_TOO_LARGE, anything else as the reader's
- * purpose says.
+ * An invalid command is rejected with KVD_BAD_REQUEST or KVD_TOO_LARGE. The code for any other error depends on the
+ * reader's purpose.
  */
 export const requestCodec = new Union<Request>('request', REQUESTS as Variants<Request>);
 
@@ -295,7 +306,7 @@ function readsRange(keys: { readonly from: Uint8Array; readonly to: Uint8Array }
   return [range('read', keys)];
 }
 
-/** The level that the cluster must have for the request. */
+/** The cluster version that the request requires. */
 export function levelOfRequest(request: Request): number {
   if (request.type === 'mutate') return levelOfCommand(request.command);
   const [, , , level] = REQUESTS[request.type];

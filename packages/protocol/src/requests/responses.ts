@@ -1,6 +1,6 @@
 /**
- * What replicas answer. Each response is described once, with its bytes in a client's frame and between replicas; its type
- * follows. Numbers never change.
+ * The responses of replicas. Each is defined once, with its encoding both in client frames and between replicas; its
+ * TypeScript type is derived from that. Type numbers never change.
  */
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { leaseIdCodec } from '../commands/lease-id.js';
@@ -61,7 +61,7 @@ const OVERHEAD_BYTES = 64;
 const leaseFields = {
   lease: uint('lease'),
   ttlMs: uint('time to live'),
-  /** Time left in ms, on the cluster's clock. 0: the lease is about to end. */
+  /** The remaining TTL in ms, on the cluster's clock. 0: the lease is about to expire. */
   remainingMs: uint('time left'),
   /** The keys of the lease, as many as fit a page. Empty in a list. */
   keys: list('keys', LEASE_KEYS_MAX, bin('key', KEY_BYTES_MAX)),
@@ -130,9 +130,9 @@ const authReport = widened<AuthReport>(
 const journalEntry = record('entry of a journal', {
   index: uint('number'),
   value: bin('value', VALUE_BYTES_MAX),
-  /** Wall-clock time of the leader, for people. 0: the history of that time is gone. */
+  /** The leader's wall-clock time, for display only. 0 if that part of the history has been compacted. */
   wallMs: uint('wall time'),
-  /** Who made the entry. Empty: not said, or the history of that time is gone. */
+  /** The author of the entry. Empty if none was given, or if that part of the history has been compacted. */
   principal: str('principal', PRINCIPAL_BYTES_MAX),
 });
 export type JournalEntry = Decoded<typeof journalEntry>;
@@ -140,22 +140,25 @@ export type JournalEntry = Decoded<typeof journalEntry>;
 /** A journal with its retention. */
 const journalState = record('journal', {
   name: str('name', JOURNAL_NAME_BYTES_MAX),
-  /** The number that was given last, also if the entry is deleted. The next one is higher by 1. */
+  /** The last index assigned, even if that entry has been deleted. The next index is one higher. */
   last: uint('last number'),
   keepEntries: uint('entries to keep'),
   keepMs: uint('ms to keep'),
 });
 export type JournalState = Decoded<typeof journalState>;
 
-/** A job as the state has it. Bytes are JSON, or empty. */
+/** A job as the state machine stores it. Byte fields are JSON, or empty. */
 const storedJob = record('job', {
   id: str('id of a job', JOB_ID_BYTES_MAX),
   state: word<JobState>('state of a job', JOB_STATES),
-  /** The value of the key `job`. Empty: it is gone, or was left out because the page is full or the worker knows it. */
+  /**
+   * The value of the key `job`. Empty if the key is gone, or if it was omitted because the page is full or the worker
+   * already has it.
+   */
   record: bin('job', VALUE_BYTES_MAX),
   /** How many attempts have begun. */
   attempt: uint('attempt'),
-  /** 0: the job does not run. */
+  /** 0 if the job is not running. */
   claim: uint('claim'),
   /** When the attempt began, or the job may begin. 0: that is not known. */
   startMs: uint('start'),
@@ -169,26 +172,29 @@ const storedJob = record('job', {
 });
 export type StoredJob = Decoded<typeof storedJob>;
 
-/** Is there more behind this page? */
+/** Whether more pages follow. */
 const more = bool('more');
 
 /** `revision` is always the one at which the state was read. */
 const RESPONSES = {
-  /** What the state made of a command. That may be a refusal, too: see errorIn(). */
+  /** The state machine's result for a command. That may also be an error: see errorIn(). */
   result: [1, result],
   entry: [2, entry],
   page: [
     3,
     {
       entries: list('entries', PAGE_ENTRIES_MAX, entryCodec),
-      /** Number of matching keys in this page, also of those that a sieve left out. With countOnly `entries` is empty. */
+      /**
+       * The number of matching keys in this page, including those that a prefilter skipped. With countOnly, `entries`
+       * is empty.
+       */
       count: uint('count'),
       /** Where the next page begins. In reverse order, where it ends. Null: this is the last page. */
       next: optional(bin('next', RANGE_END_BYTES_MAX)),
       revision,
     },
   ],
-  /** A replica has refused the request, or could not finish it. */
+  /** A replica rejected the request, or could not complete it. */
   error: [
     4,
     { code: errorCode, message: messageText, outcome: word<Outcome>('outcome', ['not-done', 'unknown']) },
@@ -199,20 +205,20 @@ const RESPONSES = {
     {
       revisions: list('revisions', PAGE_ENTRIES_MAX, revisionCodec),
       /**
-       * Where the next page begins. Null: this page reaches `revision`. The events of one revision can be split
-       * between two pages. Newest first: the next page has what was done before this event. Null: nothing that is
-       * kept.
+       * Where the next page begins, or null if this page reaches `revision`. The events of one revision can be split
+       * across two pages. In newest-first order, the next page has the changes before this event, and null means that
+       * nothing older is retained.
        */
       next: optional(positionCodec),
       revision,
-      /** The history up to this revision is gone. */
+      /** The history up to this revision has been compacted. */
       compactRevision: uint('compact revision'),
     },
   ],
   members: [7, { report: membersReport }],
   auth: [8, { report: authReport }],
   journals: [9, { journals: list('journals', JOURNAL_PAGE_MAX, journalState), more, revision }],
-  /** `last`: the number that was given last, or the one below the first. */
+  /** `last`: the last index assigned, or the one before the first index. */
   journal: [
     10,
     { entries: list('entries', PAGE_ENTRIES_MAX, journalEntry), last: uint('last number'), more, revision },
@@ -221,12 +227,15 @@ const RESPONSES = {
     11,
     {
       jobs: list('jobs', JOB_ROOM_MAX, storedJob),
-      /** Where the next page begins; null: this is the last. Of a worker, null means that these are all that it has; see also WORKER_GONE. */
+      /**
+       * Where the next page begins, or null if this is the last. For a worker, null means that these are all the jobs
+       * that it holds; see also WORKER_GONE.
+       */
       next: optional(str('next', 2 * JOB_ID_BYTES_MAX)),
       revision,
     },
   ],
-  /** The revision that was asked for, and when it was made. */
+  /** The revision that was looked up, and when it was created. */
   'revision-at': [12, { revision, madeMs: uint('time') }],
   'cluster-version': [13, { version: uint('cluster version') }],
 } as const;
@@ -248,8 +257,9 @@ export function errorResponse(code: ErrorCode, message: string): Response {
 }
 
 /**
- * The error in a response, whoever made it; null: there is none. A replica's error is the response itself. The state's
- * refusal is a result, because it comes from the log and is the same on every replica. It has no `outcome`.
+ * Returns the error in a response, from either source, or null if there is none. A replica's error is the response
+ * itself. A rejection by the state machine is a result, because it comes from the log and is the same on every replica;
+ * it has no `outcome`.
  */
 export function errorIn(
   response: Response,
@@ -277,7 +287,7 @@ export function responseBytesHint(response: Response): number {
   }
 }
 
-/** Counts all texts and bytes in a value, and something for each object. */
+/** Sums the lengths of all strings and byte arrays in a value, plus an overhead for each object. */
 function bytesIn(value: unknown): number {
   if (typeof value === 'string' || value instanceof Uint8Array) return value.length;
   if (typeof value !== 'object' || value === null) return 0;
@@ -285,8 +295,8 @@ function bytesIn(value: unknown): number {
 }
 
 /**
- * A record with `later` fields that clients of earlier releases do not know. They are written only between replicas: each
- * group of them if the value has its field `sign`, together with the groups before it.
+ * A record with `later` fields that clients of earlier releases do not support. Those are sent only between replicas:
+ * each group is written, together with all groups before it, if the value has the group's marker field `sign`.
  */
 function widened<T extends object>(
   what: string,

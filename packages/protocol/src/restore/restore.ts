@@ -1,10 +1,10 @@
 /**
- * Finds the changes that make keys what they were at a revision, and puts them into transactions. `kvctl
- * restore-keys` and POST /v1/restore both do this; they differ in how they read and write.
+ * Computes the changes that restore keys to their state at a revision, and packs them into transactions. `kvctl
+ * restore-keys` and POST /v1/restore both use this; they differ in how they read and write.
  *
- * Rule: a transaction names for each key that it changes the revision that the plan has seen.
- * Why safe: a key that somebody changed meanwhile is not overwritten. Changes of other keys make no difference:
- *   the outcome is the same as if they had come after the restore.
+ * Rule: for each key that it changes, a transaction is conditional on the revision that the plan observed.
+ * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
+ *   outcome is the same as if they had happened after the restore.
  */
 import type { Compare, Entry, LeaseId, Revision } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
@@ -13,30 +13,30 @@ import { bytesField, entryJson, type JsonFields } from '../json/json.js';
 import { REQUEST_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
 import type { TxnOperation } from '../operations/operations.js';
 
-/** What the keys held, in the order of their bytes. */
+/** The past and current entries, in bytewise key order. */
 export interface RestoreSource {
   readonly past: AsyncIterable<Entry>;
   readonly present: AsyncIterable<Entry>;
-  /** May keys be put under this lease? Asked once for each. */
+  /** Whether keys may be attached to this lease. Called once for each lease. */
   readonly hasLease: (lease: LeaseId) => Promise<boolean>;
 }
 
-/** A key that is not what it was. */
+/** A key that differs from its past state. */
 export interface KeyToRestore {
   readonly key: Uint8Array;
-  /** The entry that the key gets back. Null: the key did not exist, so it is deleted. */
+  /** The entry to restore. Null if the key did not exist, in which case it is deleted. */
   readonly past: Entry | null;
   readonly present: Entry | null;
-  /** The lease that the key had and cannot get back. 0: none. */
+  /** The lease that the key had and cannot be reattached to, or 0 for none. */
   readonly lostLease: LeaseId;
 }
 
 export interface RestoreCounts {
   put: number;
   deleted: number;
-  /** Keys that are as they were. */
+  /** Keys that are unchanged. */
   same: number;
-  /** Keys that come back without the lease that they had. */
+  /** Keys that are restored without their former lease. */
   withoutLease: number;
 }
 
@@ -49,16 +49,17 @@ export interface RestorePart {
 }
 
 /**
- * The largest size of the operations. The rest of a request is for the command around them, with its author
- * and reason.
+ * The maximum size of the operations. The rest of the request limit is reserved for the enclosing command, with its
+ * author and reason.
  */
 const BYTES_MAX = REQUEST_BYTES_MAX - 8 * 1024;
 /** Size of a condition and an operation, without key and value. */
 const OVERHEAD_BYTES = 64;
 
 /**
- * Yields the parts, and counts. Without `inParts` there is one, which may be empty.
- * @throws KvdError KVD_TOO_LARGE when one transaction is not enough and `inParts` is false
+ * Yields the parts of the restore and updates `counts`. Without `inParts` there is exactly one part, which may be
+ * empty.
+ * @throws KvdError KVD_TOO_LARGE if one transaction is not enough and `inParts` is false
  */
 export async function* restoreParts(
   source: RestoreSource,
@@ -108,7 +109,7 @@ function partOf(keys: readonly KeyToRestore[]): RestorePart {
   return { keys, txn: { compares, success, failure: [] } };
 }
 
-/** Walks along both lists at once. */
+/** Merges the two sorted lists, and yields the keys that differ. */
 async function* keysToRestore(
   { past, present, hasLease }: RestoreSource,
   counts: RestoreCounts,
@@ -137,7 +138,7 @@ async function* keysToRestore(
   }
 }
 
-/** Compares no revisions: those of an archive may be of another cluster. */
+/** Does not compare revisions, because those in an archive may come from another cluster. */
 function isSame(a: Entry, b: Entry): boolean {
   return a.lease === b.lease && Buffer.compare(a.value, b.value) === 0;
 }
@@ -170,7 +171,10 @@ async function* pairs(
   }
 }
 
-/** A change, as in the history. `lostLease`: the key comes back without this lease, which is gone. */
+/**
+ * A change in the JSON format of the history. `lostLease`: the key is restored without this lease, which no longer
+ * exists.
+ */
 export function restoreChangeJson({ key, past, present, lostLease }: KeyToRestore): JsonFields {
   const previous = present === null ? {} : { previous: entryJson(present) };
   if (past === null) return { type: 'delete', ...bytesField('key', key), ...previous };
@@ -182,12 +186,13 @@ export function restoreCountsJson({ withoutLease, ...counts }: RestoreCounts): J
   return { ...counts, ...(withoutLease > 0 && { withoutLease }) };
 }
 
-/** The most keys that the message names when they were changed, and the most characters of each. */
+/** The maximum number of changed keys listed in the message, and the maximum number of characters of each. */
 const NAMED_MAX = 5;
 const NAME_LENGTH_MAX = 100;
 
 /**
- * Names the first keys that were changed after the revision that a plan is of. Null: none was.
+ * Returns a message that lists the first keys changed after the revision that a plan is based on, or null if none was
+ * changed.
  * @param changed The keys of the range that were changed since then
  */
 export async function changedSince(
@@ -210,5 +215,5 @@ function nameOfKey(key: Uint8Array): string {
   return text.length > NAME_LENGTH_MAX ? `${text.slice(0, NAME_LENGTH_MAX)}…` : text;
 }
 
-/** The reason in the history when nobody gives another one. */
+/** The default reason recorded in the history. */
 export const restoreReason = (revision: Revision): string => `restored as of revision ${revision}`;

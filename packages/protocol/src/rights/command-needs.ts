@@ -1,8 +1,9 @@
 /**
- * What each type of command needs a right to. A type without a rule does not compile.
+ * The permissions that each command type requires. A type without a rule does not compile.
  *
- * Rule: everything that a command could do or tell counts, whatever it does in the end. So both branches of a
- *   transaction count, and each of its compares: who may compare a value can find it out by asking often.
+ * Rule: everything that a command could do or reveal counts, regardless of what it actually does. Both branches of a
+ *   transaction therefore count, and so does each compare: a client that may compare a value can discover it by
+ *   repeated comparisons.
  */
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, Compare } from '../commands/commands.js';
@@ -31,7 +32,8 @@ const RULES: Rules = {
   'lease-grant': ({ origin }) => [...ofSession(origin.session), { type: 'new-lease' }],
   'lease-revoke': ({ origin, lease }) => [...ofSession(origin.session), { type: 'lease', lease }],
   'lease-keep-alive': ({ lease }) => [{ type: 'lease', lease }],
-  // Only the leader sends this. It ends what is due anyway, so it would do no harm if somebody else did.
+  // Only the leader sends this. It expires only leases that are due anyway, so it would be harmless from any other
+  // sender.
   'expire-leases': () => NOTHING,
   'tend-queues': () => ADMIN,
   compact: () => ADMIN,
@@ -39,12 +41,12 @@ const RULES: Rules = {
   'set-retention': () => ADMIN,
   'keep-journal': ({ origin, journal }) => [...ofSession(origin.session), ofJournal('write', journal)],
   outcome: ({ session }) => [{ type: 'token' }, ...ofSession(session)],
-  // Each token has its own idempotency keys, so it can only ask about its own changes.
+  // Each token has its own idempotency keys, so it can query only its own changes.
   'keyed-outcome': () => ANY_TOKEN,
   keyed: ({ command }) => [{ type: 'token' }, ...needsOfCommand(decodeCommand(command))],
   noted: ({ command }) => needsOfCommand(decodeCommand(command)),
   guarded: ({ origin, command }) => [...ofSession(origin.session), ...needsOfCommand(command)],
-  // Judged by the command in it. A client cannot send one.
+  // Authorized according to its inner command. A client cannot send one.
   asked: ({ command }) => needsOfCommand(decodeCommand(command)),
   'token-create': () => ADMIN,
   'token-rotate': () => ADMIN,

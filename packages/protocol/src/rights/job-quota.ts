@@ -1,9 +1,11 @@
 /**
- * How a job leaves its worker when the token's quota is used up.
+ * Lets a worker end a job even when its token's quota is exhausted.
  *
- * Rule: from cluster version 7 on, a transaction that only moves jobs, each with a short error or result, is exempt from quotas.
- * Why: a job whose end is refused would run again for ever, and block the jobs behind it.
- * Why the usage stays bounded: a move leaves at most three small keys for a job that exists, and jobs are not exempt.
+ * Rule: from cluster version 7 on, a transaction that only moves jobs, each with a short error or result, is exempt
+ *   from quotas.
+ * Why: a job whose completion is rejected would run again forever, and block the jobs behind it.
+ * Why the usage stays bounded: a move leaves at most three small keys for an existing job, and adding jobs is not
+ * exempt.
  */
 import type { TxnOperation } from '../operations/operations.js';
 import type { Leaving } from '../queue-changes.js';

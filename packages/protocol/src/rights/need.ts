@@ -1,4 +1,4 @@
-/** The rights that a request needs. command-needs.ts and requests.ts say which request needs what. */
+/** The permissions that a request can require. command-needs.ts and requests.ts define which request requires which. */
 import type { LeaseId, SessionId } from '../commands/parts.js';
 import { journalPrefix, JOURNALS_PREFIX } from '../journals.js';
 import { prefixEnd } from '../prefix.js';
@@ -9,23 +9,23 @@ export type Need =
   /** Any token that is valid. */
   | { readonly type: 'token' }
   | { readonly type: 'admin' }
-  /** All data, in backups and the log. */
+  /** Access to all data, through backups and the log. */
   | { readonly type: 'backup' }
   | { readonly type: 'key'; readonly access: Access; readonly key: Uint8Array }
   /** All keys k with from <= k < to. An empty `to` means no upper bound. */
   | { readonly type: 'range'; readonly access: Access; readonly from: Uint8Array; readonly to: Uint8Array }
-  /** A key with this prefix. The state decides which one. */
+  /** A new key with this prefix, chosen by the state machine. */
   | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
-  /** The right to write any key at all. */
+  /** Write permission on at least one key. */
   | { readonly type: 'some-write' }
-  /** The same below ETCD_LEVEL. From there on, any token. */
+  /** The same below ETCD_LEVEL. From that cluster version on, any token. */
   | { readonly type: 'new-lease' }
-  /** The session that the token has opened. */
+  /** Ownership of the session: the token must have opened it. */
   | { readonly type: 'session'; readonly session: SessionId }
-  /** The lease that the token was granted. */
+  /** Ownership of the lease: it must have been granted to the token. */
   | { readonly type: 'lease'; readonly lease: LeaseId };
 
-/** For what everybody may do, also without a token. */
+/** For requests that require no permission, not even a token. */
 export const NOTHING: readonly Need[] = [];
 export const ANY_TOKEN: readonly Need[] = [{ type: 'token' }];
 export const ADMIN: readonly Need[] = [{ type: 'admin' }];
@@ -43,24 +43,24 @@ export function range(access: Access, { from, to }: { from: Uint8Array; to: Uint
   return { type: 'range', access, from, to };
 }
 
-/** Needs nothing without a session, which has the number 0. */
+/** Requires nothing for session 0, which means no session. */
 export function ofSession(session: SessionId): readonly Need[] {
   return session === 0 ? NOTHING : [{ type: 'session', session }];
 }
 
-/** The right to all entries of a journal; without a name to those of all journals. */
+/** Permission for all entries of a journal, or of all journals if the name is empty. */
 export function ofJournal(access: Access, name: string): Need {
   const from = Buffer.from(name === '' ? JOURNALS_PREFIX : journalPrefix(name));
   return range(access, { from, to: prefixEnd(from) });
 }
 
-/** The right to all keys of a queue. */
+/** Permission for all keys of a queue. */
 export function ofQueue(access: Access, name: string): Need {
   const from = Buffer.from(queuePrefix(name));
   return range(access, { from, to: prefixEnd(from) });
 }
 
-/** Needs nothing without a lease, which has the number 0. */
+/** Requires nothing for lease 0, which means no lease. */
 export function ofLease(lease: LeaseId): readonly Need[] {
   return lease === 0 ? NOTHING : [{ type: 'lease', lease }];
 }

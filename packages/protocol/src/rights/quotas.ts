@@ -1,4 +1,4 @@
-/** How much a token may store and write (RIGHTS.md, "Quotas"). */
+/** Quotas: limits on how much a token may store and write (RIGHTS.md, "Quotas"). */
 import { KvdError } from '../errors.js';
 import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
 
@@ -9,7 +9,7 @@ export const quotaCodec = record('quota', { maxKeys, maxBytes, rateBytes });
 export type Quota = Decoded<typeof quotaCodec>;
 export const NO_QUOTA: Quota = { maxKeys: 0, maxBytes: 0, rateBytes: 0 };
 
-/** What is null stays as it is. */
+/** Null fields are left unchanged. */
 export const quotaUpdate = record('quota', {
   maxKeys: optional(maxKeys),
   maxBytes: optional(maxBytes),
@@ -25,14 +25,14 @@ export function updatedQuota(before: Quota, update: QuotaUpdate | undefined): Qu
   };
 }
 
-/** The keys that count for a token, and the bytes of their names and values. */
+/** The number of keys charged to a token, and the total bytes of those keys and their values. */
 export const usedCodec = record('use', { keys: uint('keys'), bytes: uint('bytes') });
 export type Used = Decoded<typeof usedCodec>;
 
-/** Begins the message of a refusal. Its code is KVD_FORBIDDEN, because clients of 0.3.0 cannot read a new one. */
+/** The prefix of a quota error's message. Its code is KVD_FORBIDDEN, because 0.3.0 clients cannot decode a new code. */
 export const QUOTA_EXCEEDED = 'quota exceeded';
 
-/** True if `thrown` is the refusal of a quota. */
+/** True if `thrown` is a quota error. */
 export function isQuotaError(thrown: unknown): boolean {
   return thrown instanceof KvdError && isOverQuota(thrown);
 }

@@ -1,6 +1,6 @@
 /**
- * The one place that decides whether a token may do something. It is pure, because every replica judges
- * commands when it applies them, and all must come to the same result.
+ * Authorization: the single permission check that decides whether a token may do something. It is pure, because every
+ * replica authorizes commands when it applies them, and all must reach the same result.
  */
 import { ETCD_LEVEL, LEVEL } from '../commands/levels.js';
 import type { LeaseId, SessionId } from '../commands/parts.js';
@@ -17,32 +17,30 @@ import {
   type TokenRights,
 } from './tokens.js';
 
-/** The token that asks, and what it may do. */
+/** The principal: an authenticated token and its permissions. */
 export interface Asker {
   readonly name: string;
   /** The name under which the token owns sessions and leases (ownerOf in tokens.ts). */
   readonly owner: string;
   readonly admin: boolean;
-  /** May it take backups? */
+  /** Whether it may take backups. */
   readonly backups: boolean;
   readonly readable: KeyRanges;
   readonly writable: KeyRanges;
   readonly quota: Quota;
 }
 
-/** The owners of what the state holds. */
+/** Looks up the owners of the sessions and leases in the state machine. */
 export interface Owners {
   /** The owner of the session; undefined: it is not open. */
   ofSession(session: SessionId): string | undefined;
-  /**
-   * The owner of the lease. Empty: it was granted before there were tokens. Undefined: there is no such lease.
-   */
+  /** The owner of the lease. Empty if it was granted before tokens existed; undefined if there is no such lease. */
   ofLease(lease: LeaseId): string | undefined;
   keysOfLease(lease: LeaseId): Iterable<Uint8Array>;
 }
 
 export interface Refusal {
-  /** KVD_UNAVAILABLE: nobody can tell yet. */
+  /** KVD_UNAVAILABLE: the decision cannot be made yet. */
   readonly code: Extract<
     ErrorCode,
     'KVD_UNAUTHENTICATED' | 'KVD_FORBIDDEN' | 'KVD_SESSION_EXPIRED' | 'KVD_UNAVAILABLE'
@@ -67,7 +65,7 @@ export function askerOf({
   /** The number of the token; absent: 0. */
   readonly identity?: number;
   readonly rights: Pick<TokenRights, 'admin' | 'grants'>;
-  /** Its rights by range, also those of its roles. */
+  /** Its range permissions, including those of its roles. */
   readonly ranges?: readonly RangeGrant[];
   /** The names of its roles. */
   readonly roles?: readonly string[];
@@ -92,8 +90,8 @@ export function askerOf({
 }
 
 /**
- * Why the asker may not do something with these needs; null: it may. `asker` null: there is no valid token. `level` is that of
- * the slot, for a command that is applied.
+ * Checks the required permissions. Returns why the request is denied, or null if it is allowed. A null principal means
+ * that there is no valid token. For a command that is being applied, `level` is the cluster version of its slot.
  */
 export function refusalOf(
   needs: readonly Need[],
@@ -140,7 +138,7 @@ function refusalOfOne(need: Need, asker: Asker, owners: Owners): Refusal | null 
     case 'session': {
       const owner = owners.ofSession(need.session);
       if (owner === undefined || owner === asker.owner) return null;
-      // Says the same as for a session that has expired, so that the client opens one of its own.
+      // The same error as for an expired session, so that the client opens its own.
       return { code: 'KVD_SESSION_EXPIRED', message: `session ${need.session} is not one of ${asker.name}` };
     }
     case 'lease':
@@ -170,7 +168,7 @@ function forbidden({ name }: Asker, why: string): Refusal {
   return { code: 'KVD_FORBIDDEN', message: `the token ${name} ${why}` };
 }
 
-/** The beginning of a key, for a message, on one line. */
+/** The beginning of a key, on one line, for an error message. */
 function shown(key: Uint8Array): string {
   return JSON.stringify(Buffer.from(key.subarray(0, 64)).toString('utf8'));
 }
@@ -179,7 +177,10 @@ function shownRange(from: Uint8Array, to: Uint8Array): string {
   return to.length === 0 ? `from ${shown(from)} on` : `from ${shown(from)} to ${shown(to)}`;
 }
 
-/** The keys that a token may use. Ranges that meet are joined, so a range of keys is allowed if one covers it. */
+/**
+ * The keys that a token may access. Overlapping and adjacent ranges are merged, so a range of keys is allowed if a
+ * single range covers it.
+ */
 interface KeyRange {
   readonly from: Uint8Array;
   /** Exclusive. Empty: no upper bound. */
@@ -209,12 +210,12 @@ export class KeyRanges {
     return this.rangeWith(key) !== undefined;
   }
 
-  /** The range that has the key. It is the same object each time. */
+  /** The range that contains the key. It is the same object each time. */
   rangeWith(key: Uint8Array): KeyRange | undefined {
     return this.ranges.find(({ from, to }) => Buffer.compare(from, key) <= 0 && isBefore(key, to));
   }
 
-  /** Is any key of the other range among these? */
+  /** Whether the other range overlaps any of these. */
   meets(other: KeyRange): boolean {
     return this.ranges.some(({ from, to }) => isBefore(from, other.to) && isBefore(other.from, to));
   }

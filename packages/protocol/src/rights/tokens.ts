@@ -1,4 +1,4 @@
-/** Tokens, and what they may do (RIGHTS.md). */
+/** Authentication tokens and their permissions (RIGHTS.md). */
 import { createHash } from 'node:crypto';
 import { IDENTITY_LEVEL } from '../commands/levels.js';
 import {
@@ -33,83 +33,86 @@ export type TokenId = string & { readonly _flavour?: 'TokenId' };
 
 /** Names of tokens have no control characters. */
 const OWNER_SEPARATOR = '\x01';
-/** An owner's name, the separator, and a number below 2^53. */
+/** The maximum size of an owner: a name, the separator, and a number below 2^53. */
 export const OWNER_BYTES_MAX = TOKEN_NAME_BYTES_MAX + 17;
 
-/** The id when no token was shown. */
+/** The id of a request that has no token. */
 export const NO_TOKEN: TokenId = '';
-/** The id with which replicas ask for something by themselves. No token has it. */
+/** The id that replicas use for their own internal requests. No token has it. */
 export const OWN_TOKEN: TokenId = '0'.repeat(32);
 
 export const TOKEN_PREFIX = 'kvd_';
 
 export const NO_MORE: MoreRights = { ranges: [], roles: [] };
 
-/** Who has this role may do everything, as in etcd. */
+/** This role grants all permissions, as in etcd. */
 export const ROOT_ROLE = 'root';
 
-/** Who has this role may take backups and read the log. It need not be made, and cannot have rights by range. */
+/** This role permits taking backups and reading the log. It need not be created, and cannot have range permissions. */
 export const BACKUP_ROLE = 'kvd-backup';
 
-/** Is it a role that everybody can be given, though nobody has made it? */
+/** Whether this is a built-in role, which can be granted without being created. */
 export function isBuiltIn(role: string): boolean {
   return role === ROOT_ROLE || role === BACKUP_ROLE;
 }
 
 /**
- * The owner of sessions, leases and Idempotency-Keys: a token, by its name and number. So a later token with the
- * same name owns nothing of the earlier one. Tokens from before IDENTITY_LEVEL have the number 0, and own by
- * their name alone.
+ * The owner of sessions, leases and Idempotency-Keys: a token, identified by its name and number. A later token with
+ * the same name therefore owns nothing of the earlier one. Tokens created before IDENTITY_LEVEL have the number 0, and
+ * are identified by name alone.
  */
 export function ownerOf(name: string, identity: number): string {
   return identity === 0 ? name : `${name}${OWNER_SEPARATOR}${identity}`;
 }
 
-/** The name of the token, for people. */
+/** The token's name, for display. */
 export function nameOfOwner(owner: string): string {
   return owner.split(OWNER_SEPARATOR, 1)[0] ?? '';
 }
 
-/** The answer to an `auth` request. */
+/** The response to an `auth` request. */
 export interface AuthReport {
-  /** Are rights on? */
+  /** Whether authentication is enabled. */
   readonly enabled: boolean;
-  /** The name of the token that asked; empty: none, or not a valid one. */
+  /** The name of the requesting token. Empty if there was none, or it was invalid. */
   readonly name: string;
   /** May the token do everything? */
   readonly admin: boolean;
-  /** All tokens by name, if the request asked for them, or else the one that asked. */
+  /** All tokens by name if the request asked for the list; otherwise only the requesting token. */
   readonly tokens: readonly ReportedToken[];
-  /** The roles of these tokens, or all if the request asked for all tokens. Absent: not every member can tell. */
+  /**
+   * The roles of these tokens, or all roles if the request asked for all tokens. Absent if not every member supports
+   * this.
+   */
   readonly roles?: readonly Role[];
 }
 
 export interface ReportedToken extends Token {
-  /** Absent: it was not asked for, or not every member of the cluster can tell. */
+  /** Absent if it was not requested, or if not every member of the cluster supports it. */
   readonly held?: Held;
-  /** Absent: not every member can tell. */
+  /** Absent if not every member supports it. */
   readonly more?: MoreRights;
-  /** Has the token a password? */
+  /** Whether the token has a password. */
   readonly hasPassword?: boolean;
   /** Both are absent below QUOTAS_LEVEL. */
   readonly quota?: Quota;
   readonly used?: Used;
 }
 
-/** The id of a token, which is all that the cluster keeps of it. */
+/** The id of a token: its hash, which is all that the cluster stores of the secret. */
 export function tokenIdOf(token: string): TokenId {
   return createHash('sha256').update(token).digest('hex').slice(0, 32);
 }
 
 /**
- * The id of the token `name` for a client with a certificate of this name. It is another kind of hash, so that no
- * secret has the same id.
+ * The id of the token `name` for a client that authenticates with a certificate of this name. It uses a different hash
+ * function, so that no secret has the same id.
  */
 export function certificateIdOf(name: string): TokenId {
   return createHash('sha512').update(name).digest('hex').slice(0, 32);
 }
 
-/** A token that nobody has the secret of gets the id of its certificate. */
+/** False for a certificate-only token, which has no secret and uses the id of its certificate. */
 export function hasSecret({ name, id }: Pick<Token, 'name' | 'id'>): boolean {
   return id !== certificateIdOf(name);
 }
@@ -118,8 +121,9 @@ const ID_DIGITS = 32;
 const NAME_DIGITS = 20;
 
 /**
- * The id of a certificate with the second from which it is valid, as 12 more digits. A certificate from before
- * the name was last revoked does not count. Only the replica that the client talks to uses this form.
+ * The id of a certificate, followed by 12 more digits for the second from which it is valid. A certificate that
+ * predates the last revocation of the name is rejected. Only the replica that the client is connected to uses this
+ * form.
  */
 export function datedCertificateIdOf(name: string, validFromMs: number): TokenId {
   const seconds = Math.max(0, Math.floor(validFromMs / 1_000));
@@ -127,21 +131,21 @@ export function datedCertificateIdOf(name: string, validFromMs: number): TokenId
 }
 
 /**
- * The id as other replicas get it. From IDENTITY_LEVEL on, the id of a certificate is the beginning of the name's
- * id, and the date. Members of lower levels know no date.
+ * The id as it is sent to other replicas. From IDENTITY_LEVEL on, the id of a certificate is a prefix of the name's id,
+ * followed by the date. Members at lower cluster versions do not support the date.
  */
 export function sentIdOf(id: TokenId, level: number): TokenId {
   if (id.length <= ID_DIGITS) return id;
   return level < IDENTITY_LEVEL ? id.slice(0, ID_DIGITS) : id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS);
 }
 
-/** The parts of an id that was sent with a date: the same for the year 1970, and the date. */
+/** Splits an id that was sent with a date into the same id with the date zeroed (1970), and the date. */
 export function splitSentId(id: TokenId): { readonly undated: TokenId; readonly validFromMs: number } {
   const undated = id.slice(0, NAME_DIGITS).padEnd(ID_DIGITS, '0');
   return { undated, validFromMs: Number.parseInt(id.slice(NAME_DIGITS), 16) * 1_000 };
 }
 
-/** The HTTP headers that show a token; empty: none. */
+/** The HTTP headers that present a token. An empty token gives no headers. */
 export function tokenHeaders(token: string): Readonly<Record<string, string>> {
   return token === '' ? {} : { authorization: `Bearer ${token}` };
 }
@@ -153,9 +157,9 @@ export function bearerOf(header: string | undefined): TokenId {
 }
 
 /**
- * Gives the owner of a replica's machine a new token for an admin. kvctl writes the id of the token into a file
- * of the data directory. kvd makes the token valid, and writes its answer into the same file. Only the owner can
- * write there, and nobody can over the network.
+ * Admin token recovery: gives the owner of a replica's machine a new admin token. kvctl writes the token's id to this
+ * file in the data directory. kvd activates the token and writes its response to the same file. Only the owner can
+ * write there, and it cannot be done over the network.
  */
 export const OWNER_REQUEST_FILE = 'admin-token.json';
 
@@ -168,11 +172,11 @@ export interface OwnerAnswer {
   readonly refused: string;
 }
 
-// Names and rights of tokens, with their bytes in commands, answers and on disk. Numbers never change.
+// Token names and permissions, and their encoding in commands, in responses and on disk. Type numbers never change.
 
 /** A name is printed in tables and logs, so it has no white space and no control characters. */
 const NAME = /^[\p{L}\p{N}\p{P}\p{S}]+$/u;
-/** What NAME refuses in every version of Unicode. The state relies on names without control characters. */
+/** What NAME rejects in every version of Unicode. The state machine relies on names having no control characters. */
 const NEVER_A_NAME = /^$|[ \p{Cc}]/u;
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
@@ -217,14 +221,14 @@ export type Access = 'read' | 'write';
 /** 'write' includes reading, 'write-only' does not. */
 export type RangeAccess = Access | 'write-only';
 
-/** The right to all keys that begin with a prefix. */
+/** Permission for all keys that begin with a prefix. */
 const grant = record('grant', {
   access: word<Access>('access', ['', 'read', 'write']),
   prefix: bin('prefix', KEY_BYTES_MAX),
 });
 export type Grant = Decoded<typeof grant>;
 
-/** The right to all keys k with from <= k < to. An empty `to` means no upper bound. */
+/** Permission for all keys k with from <= k < to. An empty `to` means no upper bound. */
 export const rangeGrant = record('range grant', {
   access: word<RangeAccess>('access', ['', 'read', 'write', 'write-only']),
   from: bin('from', KEY_BYTES_MAX),
@@ -234,31 +238,34 @@ export type RangeGrant = Decoded<typeof rangeGrant>;
 
 export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 
-/** Rights by range that have a name, so that many tokens can have them. */
+/** A role: a named set of range permissions that many tokens can share. */
 export const roleCodec = record('role', { name: storedName, ranges: roleRanges });
 export type Role = Decoded<typeof roleCodec>;
 
-/** Rights that members below ROLES_LEVEL do not know. */
+/** Permissions that members below ROLES_LEVEL do not support. */
 export const moreRights = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
-  /** Names of roles. The token has all rights of each. */
+  /** Role names. The token has all permissions of each role. */
   roles: list('roles', TOKEN_ROLES_MAX, storedName),
 });
 export type MoreRights = Decoded<typeof moreRights>;
 
-/** A password as the cluster keeps it. */
+/** A password as the cluster stores it. */
 export const password = record('password', {
-  /** What a slow hash made of it (password-thread.ts in kvd). */
+  /** The output of a slow password hash (password-thread.ts in kvd). */
   hash: str('password hash', PASSWORD_HASH_BYTES_MAX),
-  /** Random, and new with each password: the id with which somebody asks who has logged in by it. */
+  /**
+   * The id under which a client that logged in with this password makes requests. It is random, and new for each
+   * password.
+   */
   login: identifier('login id'),
 });
 export type Password = Decoded<typeof password>;
 
 const granted = { admin: bool('admin'), grants: list('grants', TOKEN_GRANTS_MAX, grant) };
-/** Wall-clock time at which the token ends; 0: it has no end. */
+/** The wall-clock time at which the token expires; 0 if it never does. */
 const endsMs = uint('end');
-/** Requests a second; 0: the token has no limit of its own. */
+/** The rate limit in requests per second; 0 if the token has no limit of its own. */
 const rate = uint('rate', TOKEN_RATE_MAX);
 
 export const tokenRights = record('rights', { ...granted, endsMs, rate });
@@ -267,22 +274,22 @@ export type TokenRights = Decoded<typeof tokenRights>;
 const limits = { endsMs: optional(endsMs), rate: optional(rate) };
 export const limitsUpdate = record('limits', limits);
 
-/** New rights for a token. What is null stays as it is. */
+/** New permissions for a token. Null fields are left unchanged. */
 export const rightsUpdate = record('rights', { ...granted, ...limits });
 export type RightsUpdate = Decoded<typeof rightsUpdate>;
 
-/** A token as the state keeps it. */
+/** A token as the state machine stores it. */
 export const tokenFields = {
   name: storedName,
   id: identifier('token id'),
   rights: tokenRights,
-  /** Wall-clock time at which it got its present secret. */
+  /** The wall-clock time at which it got its current secret. */
   createdMs: uint('creation'),
 };
 export type Token = Decoded<typeof tokenFields>;
 export const tokenCodec = record('token', tokenFields);
 
-/** How much a token holds of what is counted for all. */
+/** How many of the cluster-wide limited resources a token holds. */
 export const heldCodec = record('held', {
   sessions: uint('sessions'),
   leases: uint('leases'),

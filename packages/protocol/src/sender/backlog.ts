@@ -1,6 +1,6 @@
 /**
- * Operations that wait to be sent. Mutations and reads have a queue each, so that mutations that wait for a
- * session hold up no read. Bounded in number and bytes.
+ * The queue of operations waiting to be sent, bounded in count and bytes. Mutations and reads have separate queues, so
+ * that mutations waiting for a session do not block reads.
  */
 import { KvdError } from '../errors.js';
 import { Fifo } from './fifo.js';
@@ -22,7 +22,7 @@ export class Backlog {
     return this.mutations.length + this.reads.length;
   }
 
-  /** Do other operations of the same kind wait before this one? */
+  /** Whether other operations of the same kind are queued ahead of this one. */
   isBehind(operation: Operation): boolean {
     return this.queueOf(operation).length > 0;
   }
@@ -40,7 +40,9 @@ export class Backlog {
     this.bytes += operation.bytes;
   }
 
-  /** Hands operations from the front of each queue to `admit` while there is room. Drops those that have ended. */
+  /**
+   * Passes operations from the front of each queue to `admit` while there is capacity. Drops those that have settled.
+   */
   drain(hasRoomFor: (operation: Operation) => boolean, admit: (operation: Operation) => void): void {
     for (const queue of [this.mutations, this.reads]) {
       for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
@@ -52,7 +54,7 @@ export class Backlog {
     }
   }
 
-  /** Drops the operations that have ended. */
+  /** Drops the operations that have settled. */
   sift(): void {
     for (const queue of [this.mutations, this.reads]) {
       queue.filter((operation) => {

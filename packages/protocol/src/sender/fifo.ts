@@ -1,6 +1,6 @@
 /**
- * A first-in first-out queue on an array. The part that was read is dropped now and then, so that no element
- * costs an object of its own.
+ * An array-backed FIFO queue. The consumed part of the array is dropped periodically, so no element needs a node object
+ * of its own.
  */
 
 const COMPACT_AT = 1024;

@@ -1,9 +1,9 @@
 /**
- * One operation of a program, from the call until its promise settles: what is asked, until when, and how far
- * it got.
+ * One client operation, from the call until its promise settles: the request, its deadline, and the state of its
+ * attempts.
  *
- * It also decides what may be said when the operation ends. 'not-done' is allowed only if no attempt can have
- * been carried out, or can yet be. Otherwise the outcome is unknown, whatever later attempts answer.
+ * It also decides which outcome may be reported when the operation fails. 'not-done' is allowed only if no attempt can
+ * have been applied, or can still be. Otherwise the outcome is unknown, whatever later attempts return.
  */
 import { encodeCommand } from '../commands/command-codec.js';
 import type { Origin, SessionId } from '../commands/commands.js';
@@ -15,13 +15,15 @@ import type { MutateRequest, Request } from '../requests/requests.js';
 import type { Response } from '../requests/responses.js';
 import type { Place } from './session.js';
 
-/** What the history says of a mutation. An empty principal means the principal of the session. */
+/**
+ * The author and reason that the history records for a mutation. An empty principal means the principal of the session.
+ */
 export interface Note {
   readonly principal: string;
   readonly reason: string;
 }
 
-/** Changes the state, and has a number in the session, so that it is done once. */
+/** A mutation with a sequence number in the session, so that it is applied only once. */
 type Numbered =
   | { readonly type: 'put'; readonly key: Uint8Array; readonly value: Uint8Array; readonly note: Note | null }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly note: Note | null }
@@ -34,10 +36,10 @@ type Numbered =
   /** Any other mutation, encoded without an origin. */
   | { readonly type: 'numbered'; readonly command: Uint8Array; readonly note: Note | null };
 
-/** Changes the state, but may be done twice. */
+/** A command that changes the state but may safely be applied twice. */
 type Repeatable =
   | { readonly type: 'open-session'; readonly principal: string }
-  /** An empty transaction. It keeps the session alive, and tells which answers have arrived. */
+  /** An empty transaction. It keeps the session alive, and acknowledges the responses received so far. */
   | { readonly type: 'keep-alive'; readonly origin: Origin }
   | { readonly type: 'close-session'; readonly session: SessionId }
   /** Any other command, encoded. */
@@ -47,14 +49,14 @@ type WithoutTimeout<R> = R extends unknown ? Omit<R, 'timeoutMs'> : never;
 
 export type ReadTask = WithoutTimeout<Exclude<Request, MutateRequest>>;
 
-/** What is asked of the cluster, without the fields that each attempt sets anew. */
+/** The request to the cluster, without the fields that each attempt sets anew. */
 export type Task = Numbered | Repeatable | ReadTask;
 
-/** Share of the remaining time that the replica does not get, so that its answer arrives in time. */
+/** The fraction of the remaining time that is withheld from the replica, so that its response arrives in time. */
 const ANSWER_SHARE = 0.1;
 /**
- * The least time kept back for the answer, since a replica checks its deadlines only every 100 ms. Never more
- * than half of what is left.
+ * The minimum time reserved for the response, because a replica checks its deadlines only every 100 ms. Never more than
+ * half of the remaining time.
  */
 const ANSWER_MS_MIN = 250;
 const ANSWER_MS_MAX = 500;
@@ -64,14 +66,14 @@ const OVERHEAD_BYTES = 128;
 export class Operation {
   /** The id of its requests, the same on every connection; 0 until the operation is admitted. */
   requestId = 0;
-  /** Its number in the session; null: it has none, or not yet. */
+  /** Its sequence number in the session, or null if it has none (yet). */
   place: Place | null = null;
   /** Number of attempts that were sent, and neither answered nor lost. */
   outstanding = 0;
-  /** An attempt was lost or answered 'unknown': it may have been carried out. */
+  /** An attempt was lost or returned 'unknown', so it may have been applied. */
   uncertain = false;
   settled = false;
-  /** When to send the operation again; 0: it does not wait for that. */
+  /** When to retry the operation; 0 if no retry is scheduled. */
   retryAtMs = 0;
   refusals = 0;
   lastError: KvdError | null = null;
@@ -79,11 +81,11 @@ export class Operation {
   onSettled: (() => void) | null = null;
   /** The size that counts toward the client's limits in bytes. */
   readonly bytes: number;
-  /** True if the operation has a number in the session, because it must not be done twice. */
+  /** True if the operation gets a sequence number in the session, because it must not be applied twice. */
   readonly isMutation: boolean;
-  /** The cluster is being asked what became of the operation. */
+  /** Set once the operation's outcome is being queried from the cluster. */
   asked = false;
-  /** What every attempt sends, if it is no read. */
+  /** The encoded command that every attempt sends, unless the operation is a read. */
   private command: Uint8Array | null = null;
 
   constructor(
@@ -101,7 +103,7 @@ export class Operation {
     return this.deadlineMs - this.timeoutMs;
   }
 
-  /** Copies what belongs to the caller, who may change it before it is sent. */
+  /** Copies the caller's buffers, which the caller may modify before they are sent. */
   ownBytes(): void {
     const task = this.task;
     if (task.type === 'put') this.task = { ...task, key: copyBytes(task.key), value: copyBytes(task.value) };
@@ -109,8 +111,8 @@ export class Operation {
   }
 
   /**
-   * The request for an attempt that is made now.
-   * @throws KvdError KVD_TOO_LARGE: with its number the command is too large
+   * Builds the request for an attempt that is made now.
+   * @throws KvdError KVD_TOO_LARGE: with its sequence number, the command is too large
    */
   request(nowMs: number): Request {
     const leftMs = Math.max(1, this.deadlineMs - nowMs);
@@ -145,14 +147,12 @@ export class Operation {
     this.onSettled?.();
   }
 
-  /**
-   * True if an attempt may have been carried out, or still may be. Valid as long as no answer says otherwise.
-   */
+  /** True if an attempt may have been applied, or may still be. Valid until a response shows otherwise. */
   get mayHaveHappened(): boolean {
     return (this.isMutation || this.task.type === 'repeatable') && (this.uncertain || this.outstanding > 0);
   }
 
-  /** The error to end with when the last answer was `error`, which may be about one attempt only. */
+  /** Returns the error to fail with when the last response was `error`, which may apply to only one attempt. */
   verdict(error: KvdError): KvdError {
     if (!this.mayHaveHappened || error.outcome === 'unknown') return error;
     if (outcomeOf(error.code, true) === 'not-done') return error;
@@ -167,12 +167,12 @@ export class Operation {
     );
   }
 
-  /** When it has to be sent again, or its time is over. */
+  /** The time of its next retry or its deadline, whichever is earlier. */
   get nextStepMs(): number {
     return this.retryAtMs > 0 ? Math.min(this.retryAtMs, this.deadlineMs) : this.deadlineMs;
   }
 
-  /** The error to end with when the time is over. */
+  /** Returns the error to fail with when the deadline has passed. */
   timeoutError(whyNeverSent: string): KvdError {
     const last = this.lastError;
     const after = `after ${this.timeoutMs} ms${last === null ? '' : ` (last: ${last.code} ${last.message})`}`;
@@ -208,7 +208,7 @@ function isRead(task: Repeatable | ReadTask): task is ReadTask {
   return !REPEATABLE.has(task.type);
 }
 
-/** The command of a mutation that has its place. */
+/** Encodes the command of a mutation that has its sequence number. */
 function numbered(task: Numbered, origin: Origin | null): Uint8Array {
   if (origin === null) throw new Error('a mutation has no number');
   let command: Uint8Array;

@@ -1,12 +1,12 @@
 /**
- * Leads every operation of a client from its call to its answer. Queues operations above the bounds, opens a session and
- * numbers mutations in it, sends again what was lost or refused for the moment, and ends what has run out of time
- * (PROTOCOL, "Exactly once").
+ * The client's request state machine, which takes every operation from the call to its response. It queues operations
+ * beyond the in-flight limits, opens a session and assigns sequence numbers to mutations, retries requests that were
+ * lost or temporarily rejected, and fails those that time out (PROTOCOL, "Exactly once").
  *
- * Inputs in, effects out: it has no I/O, clock, timer or promise. Each input brings the time, and what has to be done
- * goes to a `SenderHost`. So `@kvd/client` and the clients of the simulator run this same code.
+ * Sans-I/O: it has no I/O, clock, timer or promise. Each input carries the current time, and effects go to a
+ * `SenderHost`. `@kvd/client` and the simulator's clients therefore run this same code.
  *
- * An operation that may have been done never ends with 'not-done' (operation.ts).
+ * An operation that may have been applied never fails with 'not-done' (operation.ts).
  */
 import { encodeCommand } from '../commands/command-codec.js';
 import type { CommandResult } from '../commands/commands.js';
@@ -19,20 +19,23 @@ import { type Place, Session } from './session.js';
 
 /** A connection to one replica. */
 export interface Line {
-  /** The operations that wait for an answer on this line, by request id. The sender keeps it. */
+  /** The operations awaiting a response on this link, by request id. The sender maintains it. */
   readonly outstanding: Map<number, Operation>;
-  /** Sends `operation.request(nowMs)`. An exception ends the operation. */
+  /** Sends `operation.request(nowMs)`. An exception fails the operation. */
   send(operation: Operation, nowMs: number): void;
 }
 
-/** Has the lines and the timer. */
+/** Provides the links and the timer. */
 export interface SenderHost<L extends Line> {
-  /** The line in use. */
+  /** The active link. */
   readonly current: L | null;
   nextRequestId(): number;
-  /** The replica on this line has done what it was asked. */
+  /** Called when the replica on this link has completed a request. */
   useful(line: L, nowMs: number): void;
-  /** The replica has refused. Returns true if only the line was at fault, so that another one may succeed. */
+  /**
+   * Called when the replica has rejected a request. Returns true if only the link was at fault, so that another link
+   * may succeed.
+   */
   refused(line: L, code: ErrorCode): boolean;
 }
 
@@ -40,10 +43,10 @@ export interface SenderOptions extends BacklogBounds {
   readonly principal: string;
   readonly inFlightMax: number;
   readonly inFlightBytesMax: number;
-  /** Time for an attempt to open a session or to keep it alive. */
+  /** The timeout of one attempt to open a session or keep it alive. */
   readonly controlTimeoutMs: number;
   readonly random: () => number;
-  /** Asks for a call of wake() at this time or soon after. One call serves all earlier requests. */
+  /** Requests a call of wake() at this time or soon after. One call satisfies all earlier requests. */
   readonly wakeAt: (atMs: number) => void;
 }
 
@@ -52,13 +55,13 @@ export const KEEP_ALIVE_MS = SESSION_TTL_MS / 4;
 const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 1_000;
 /**
- * An operation with less time left is not sent again: the answer would come too late, and the outcome, so far
- * certainly 'not-done', would become unknown.
+ * An operation with less time left is not retried: the response would arrive too late, and the outcome, so far
+ * definitely 'not-done', would become unknown.
  */
 const ATTEMPT_MS_MIN = 200;
 /**
- * Numbers that a session still gives after an operation with an unknown outcome. The replicas keep all results from that
- * operation on. Then a new session is opened, and the old one expires by itself.
+ * How many more sequence numbers a session issues after an operation with an unknown outcome. The replicas retain all
+ * results from that operation on. After that a new session is opened, and the old one expires on its own.
  */
 const AFTER_UNKNOWN_MAX = 1024;
 
@@ -66,13 +69,13 @@ export class Sender<L extends Line> {
   /** Null while none is open. */
   session: Session | null = null;
   private isOpening = false;
-  /** The last refusal to open a session. */
+  /** The last error from an attempt to open a session. */
   private refusal: KvdError | null = null;
   private readonly backlog: Backlog;
-  /** Operations that are sent, or wait to be sent again, in the order in which they were admitted. */
+  /** Operations that are in flight or waiting for a retry, in admission order. */
   private readonly admitted = new Map<number, Operation>();
   private admittedBytes = 0;
-  /** The lines that were ready and are not lost. */
+  /** The links that have become ready and have not been lost. */
   private readonly lines = new Set<L>();
   /** The time of the latest input. */
   private nowMs = 0;
@@ -84,7 +87,7 @@ export class Sender<L extends Line> {
     this.backlog = new Backlog(options);
   }
 
-  /** True when no operation is under way or waits. */
+  /** True when no operation is in flight or queued. */
   get isIdle(): boolean {
     return this.admitted.size === 0 && this.backlog.length === 0;
   }
@@ -92,8 +95,8 @@ export class Sender<L extends Line> {
   // Operations
 
   /**
-   * Sends the operation as soon as the bounds allow, and again until it is answered or its time is over.
-   * @throws KvdError KVD_OVERLOADED: too many are waiting
+   * Sends the operation as soon as the in-flight limits allow, and retries until it gets a response or times out.
+   * @throws KvdError KVD_OVERLOADED: too many operations are queued
    */
   begin(operation: Operation): void {
     this.nowMs = operation.begunMs;
@@ -105,20 +108,23 @@ export class Sender<L extends Line> {
     this.options.wakeAt(operation.deadlineMs);
   }
 
-  /** Ends the operation with this error. */
+  /** Fails the operation with this error. */
   end(operation: Operation, error: KvdError): void {
     this.release(operation);
     operation.fail(error);
   }
 
-  /** Ends all operations. The error of each says whether it may have been done. */
+  /** Fails all operations. Each error's outcome indicates whether the operation may have been applied. */
   endAll(code: ErrorCode, message: string): void {
     for (const operation of this.operations())
       this.end(operation, new KvdError(code, message, operation.mayHaveHappened ? 'unknown' : 'not-done'));
     this.backlog.sift();
   }
 
-  /** Ends operations whose time is over, and sends again those that are due. `whyNoLine`: for their errors. */
+  /**
+   * Fails operations that have timed out, and retries those that are due. The second argument explains why there is no
+   * link, for error messages.
+   */
   wake(nowMs: number, whyNoLine: string): void {
     this.nowMs = nowMs;
     for (const operation of this.operations()) {
@@ -142,7 +148,7 @@ export class Sender<L extends Line> {
     return this.refusal?.message ?? 'no session could be opened: there is no leader, or it has no majority';
   }
 
-  /** Admits waiting operations as far as the bounds allow. */
+  /** Admits queued operations as far as the in-flight limits allow. */
   private pump(): void {
     this.backlog.drain(this.hasRoomFor, this.admit);
     if (this.backlog.mutations.length > 0) this.openSession(this.nowMs);
@@ -155,7 +161,9 @@ export class Sender<L extends Line> {
     return !operation.isMutation || this.mayNumber(this.nowMs);
   };
 
-  /** Gives the operation its request id, and a mutation its number, and sends it. The bounds do not apply. */
+  /**
+   * Assigns the request id, and the sequence number of a mutation, and sends the operation. Does not check the limits.
+   */
   private readonly admit = (operation: Operation): void => {
     operation.requestId = this.host.nextRequestId();
     if (operation.isMutation) operation.place = this.session?.number() ?? null;
@@ -164,7 +172,7 @@ export class Sender<L extends Line> {
     this.send(operation);
   };
 
-  /** Without a line, it is sent once there is one. */
+  /** If there is no link, the operation is sent as soon as there is one. */
   private send(operation: Operation, line = this.host.current): void {
     operation.retryAtMs = 0;
     if (line === null) return;
@@ -187,7 +195,7 @@ export class Sender<L extends Line> {
     if (operation.outstanding > 0) for (const line of this.lines) forget(line, operation);
   }
 
-  // Answers
+  // Responses
 
   onAnswer(line: L, requestId: number, response: Response, nowMs: number): void {
     this.nowMs = nowMs;
@@ -201,7 +209,7 @@ export class Sender<L extends Line> {
       this.release(operation);
       operation.succeed(response);
     } else {
-      // The cluster may be full of the results that it keeps for this client.
+      // The cluster may be overloaded by the results that it retains for this client.
       if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.acknowledge(false);
       this.onRefusal(operation, line, new KvdError(error.code, error.message, error.outcome));
     }
@@ -233,8 +241,8 @@ export class Sender<L extends Line> {
   }
 
   /**
-   * Asks the cluster about an operation that was refused but may have been done by an earlier attempt. After the
-   * question it cannot be done any more, so the operation ends with a certain outcome.
+   * Queries the outcome of an operation that was rejected but may have been applied by an earlier attempt. The query
+   * fences the operation, so it ends with a definite outcome.
    */
   private askAbout(operation: Operation, { session, sequence }: Place, refusal: KvdError): void {
     operation.asked = true;
@@ -250,7 +258,7 @@ export class Sender<L extends Line> {
     });
   }
 
-  /** Sends what the sender itself needs, beside the queues. */
+  /** Sends one of the sender's own control requests, bypassing the queues. */
   private control(task: Task, timeoutMs: number, then: (answer: CommandResult | KvdError) => void): void {
     const onAnswer = (response: Response): void =>
       then(response.type === 'result' ? response.result : unexpected(response, 'not-done'));
@@ -259,9 +267,12 @@ export class Sender<L extends Line> {
     this.options.wakeAt(operation.deadlineMs);
   }
 
-  // Lines
+  // Links
 
-  /** Called when `line` has become the one in use. `overtake`: also send on it what is unanswered on other lines. */
+  /**
+   * Called when a link has become the active one. `overtake`: also resend on it the requests that are outstanding on
+   * other links.
+   */
   onLineReady(line: L, overtake: boolean, nowMs: number): void {
     this.nowMs = nowMs;
     this.lines.add(line);
@@ -273,7 +284,7 @@ export class Sender<L extends Line> {
     this.pump();
   }
 
-  /** Called when `line` has broken, and is no longer in use. What was sent on it may have been done. */
+  /** Called when a link has broken and is no longer in use. Requests sent on it may have been applied. */
   onLineLost(line: L, nowMs: number): void {
     this.nowMs = nowMs;
     this.lines.delete(line);
@@ -286,7 +297,10 @@ export class Sender<L extends Line> {
 
   // The session
 
-  /** Can another mutation get a number? Leaves a session that should take no more, so that a new one is opened. */
+  /**
+   * Returns whether another mutation can get a sequence number. Abandons a session that should issue no more, so that a
+   * new one is opened.
+   */
   mayNumber(nowMs: number): boolean {
     const { session } = this;
     if (session === null) return false;
@@ -297,7 +311,7 @@ export class Sender<L extends Line> {
     return this.session !== null && kept < SESSION_IN_FLIGHT_MAX;
   }
 
-  /** Opens a session, unless one is open or about to be, or there is no line. */
+  /** Opens a session, unless one is open or being opened, or there is no link. */
   openSession(nowMs: number): void {
     if (this.session !== null || this.isOpening || this.host.current === null) return;
     this.nowMs = nowMs;
@@ -316,7 +330,7 @@ export class Sender<L extends Line> {
     });
   }
 
-  /** Ends the mutations that wait for a session, unless it is of use to ask again. */
+  /** Fails the mutations that are waiting for a session, unless the error is retryable. */
   private onNoSession(error: KvdError): void {
     if (ERRORS[error.code].retry) return;
     const code = error.outcome === 'unknown' ? 'KVD_UNAVAILABLE' : error.code;
@@ -332,22 +346,22 @@ export class Sender<L extends Line> {
   }
 
   /**
-   * Tells the replicas what a mutation would tell them: that the client is alive, and which results have arrived.
-   * `always`: also if no more have arrived than they know of.
+   * Sends the replicas what a mutation would carry: proof that the client is alive, and an acknowledgment of the
+   * results received. `always`: send it even if there is nothing new to acknowledge.
    */
   private acknowledge(always: boolean): void {
     const { session } = this;
     if (session === null || !(always || session.lowestUnanswered() > session.toldLowest)) return;
-    // An empty transaction leaves no result, so the next mutation can have the same number.
+    // An empty transaction leaves no result, so the next mutation can reuse its sequence number.
     this.control({ type: 'keep-alive', origin: session.tell() }, this.options.controlTimeoutMs, (answer) => {
-      // Without an answer the session may expire; the next mutation then opens another.
+      // Without a response the session may expire; the next mutation then opens another.
       if (answer instanceof KvdError) session.toldLowest = 0;
     });
   }
 
   /**
-   * Closes the session, which saves the cluster some room, and calls `done`. A session with an unknown outcome is left
-   * open, because the program may still ask about it.
+   * Closes the session, which saves the cluster some space, and calls `done`. A session with an unknown outcome is left
+   * open, because the application may still query that outcome.
    */
   closeSession(nowMs: number, timeoutMs: number, done: () => void): void {
     this.nowMs = nowMs;
@@ -363,7 +377,7 @@ export class Sender<L extends Line> {
   }
 }
 
-/** The operation no longer waits for an answer on this line. */
+/** Removes the operation from the requests outstanding on this link. */
 function forget(line: Line, operation: Operation): void {
   if (line.outstanding.delete(operation.requestId)) operation.outstanding--;
 }

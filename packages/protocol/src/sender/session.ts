@@ -1,10 +1,11 @@
 /**
- * The numbers of one session, by which the cluster does each mutation once (PROTOCOL, "Exactly once").
+ * The sequence numbers of one client session, by which the cluster applies each mutation only once (PROTOCOL, "Exactly
+ * once").
  *
- * Rule: a number is never given twice, and a mutation never moves to another session. A number counts as unanswered
- *   until the outcome of its mutation is known.
- * Why safe: the replicas keep every result from the lowest unanswered number on. So each attempt that somebody waits for
- *   finds the result of an earlier one, and so does a question about its outcome. (S8)
+ * Rule: a sequence number is never issued twice, and a mutation never moves to another session. A number counts as
+ *   unanswered until the outcome of its mutation is known.
+ * Why safe: the replicas retain every result from the lowest unanswered number on. Every attempt that the client is
+ *   waiting for therefore finds the result of an earlier attempt, and so does an outcome query. (S8)
  */
 import type { Origin, SessionId } from '../commands/commands.js';
 import { SESSION_TTL_MS } from '../limits.js';
@@ -13,26 +14,29 @@ import { Fifo } from './fifo.js';
 /** A session that was idle for longer, as when this machine slept, has expired or is about to. */
 const STALE_MS = SESSION_TTL_MS / 2;
 
-/** The place of a mutation in its session. */
+/** A mutation's sequence number in its session, and the state of that mutation. */
 export interface Place extends Origin {
-  /** `unknown`: the mutation has ended with an unknown outcome, and the cluster may yet be asked about it. */
+  /** `unknown`: the mutation failed with an unknown outcome, which may still be queried from the cluster. */
   state: 'under-way' | 'unknown' | 'known';
 }
 
 export class Session {
-  /** The lowest unanswered number that the replicas were told last. They keep all results from there on. */
+  /** The lowest unanswered number last reported to the replicas. They retain all results from there on. */
   toldLowest = 0;
   private sequence = 0;
-  /** Places in the order of their numbers. Known ones are dropped from the front. */
+  /** The issued sequence numbers, in order. Those with a known outcome are dropped from the front. */
   private readonly places = new Fifo<Place>();
 
-  /** `usedMs`: when the last request began that the cluster has answered. Only those keep the session alive. */
+  /**
+   * `usedMs`: the start time of the last request to which the cluster has responded. Only such requests keep the
+   * session alive.
+   */
   constructor(
     readonly id: SessionId,
     public usedMs: number,
   ) {}
 
-  /** Gives a mutation the next number. */
+  /** Issues the next sequence number for a mutation. */
   number(): Place {
     const { session, sequence, lowestUnanswered } = this.tell();
     const place: Place = { session, sequence, lowestUnanswered, state: 'under-way' };
@@ -41,7 +45,7 @@ export class Session {
     return place;
   }
 
-  /** The origin of the next command. It tells the replicas which results they may forget. */
+  /** Returns the origin of the next command, which informs the replicas which results they may discard. */
   tell(): Origin {
     this.toldLowest = this.lowestUnanswered();
     return { session: this.id, sequence: this.sequence + 1, lowestUnanswered: this.toldLowest };
@@ -57,7 +61,7 @@ export class Session {
     return this.sequence + 1 - this.lowestUnanswered();
   }
 
-  /** Is it an unknown outcome that keeps the replicas from forgetting? */
+  /** Whether an unknown outcome prevents the replicas from discarding results. */
   get isPinned(): boolean {
     return this.kept > 0 && this.places.peek()?.state === 'unknown';
   }
@@ -75,7 +79,7 @@ export class Session {
     this.usedMs = Math.max(this.usedMs, begunMs);
   }
 
-  /** Called when the cluster has told the outcome of a mutation that had ended. */
+  /** Called when the cluster has reported the outcome of a mutation that had already failed. */
   resolved(sequence: number): void {
     for (const place of this.places)
       if (place.sequence === sequence && place.state === 'unknown') place.state = 'known';

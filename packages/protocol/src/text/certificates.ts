@@ -1,4 +1,4 @@
-/** Reads certificates: where they are in PEM, whom they name, and what they are for. Pure. */
+/** Helpers for X.509 certificates: extracts them from PEM, and reads their names and key usages. Pure. */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 
@@ -39,7 +39,7 @@ export function isForClients(certificate: X509Certificate): boolean {
   return isFor(certificate, CLIENT_AUTH);
 }
 
-/** A certificate that names no purpose is good for all. */
+/** A certificate without an extended key usage is valid for every purpose. */
 function isFor({ keyUsage }: X509Certificate, purpose: string): boolean {
   // Undefined when the certificate lacks the extension, whatever the type says.
   const purposes: readonly string[] | undefined = keyUsage;

@@ -4,7 +4,7 @@
  */
 import { inspect } from 'node:util';
 
-/** So many errors of a chain or a tree are described at most. */
+/** The maximum number of errors described from a chain or tree of causes. */
 const ERRORS_MAX = 12;
 /** Characters kept of a message that has causes or is one, so that a long message does not push out the others. */
 const MESSAGE_LENGTH_MAX = 1_000;
@@ -61,7 +61,7 @@ function describe(thrown: unknown, seen: Set<unknown>): string {
       break;
     }
     const text = describe(cause, seen);
-    // Whoever wraps an error often quotes its message.
+    // A wrapping error often quotes the message of its cause.
     if (!own.includes(text) && !causes.includes(text)) causes.push(text);
   }
   if (causes.length === 0) {
@@ -84,7 +84,7 @@ function ownMessage(thrown: unknown): string {
   if (!isError(thrown)) return inspect(thrown, { breakLength: Number.POSITIVE_INFINITY });
   const message = typeof thrown.message === 'string' ? thrown.message : inspect(thrown.message);
   const { code } = thrown as { readonly code?: unknown };
-  // The messages of kvd's own errors say what their codes say.
+  // The messages of kvd's own errors already convey their codes.
   if (typeof code !== 'string' || code.startsWith('KVD_') || message.includes(code)) return message;
   return message === '' ? code : `${message} (${code})`;
 }

@@ -1,9 +1,9 @@
-/** Suggests the name that a misspelt one was meant to be, for messages. Pure. */
+/** "Did you mean" suggestions: finds the known name closest to a misspelled one, for error messages. Pure. */
 
 /** Undefined when no name is similar enough. */
 export function nearest(typed: string, known: Iterable<string>): string | undefined {
   const word = typed.toLowerCase();
-  // A short word may have one mistake, a longer one two. A name may be cut off anywhere.
+  // A short word may have one typo, a longer one two. Any prefix of a name also matches.
   let least = word.length < 5 ? 1.5 : 2.5;
   let found: string | undefined;
   for (const name of known) {

@@ -1,4 +1,4 @@
-/** Refuses options that a call does not have, in the client, kvd/replica and kvd/test. All throw KVD_BAD_REQUEST. */
+/** Rejects unknown options, in the client, kvd/replica and kvd/test. All functions throw KVD_BAD_REQUEST. */
 import { KvdError } from '../errors.js';
 
 const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
@@ -23,11 +23,11 @@ export function checkNoOptions(call: string, argument: unknown): void {
 }
 
 /**
- * Reads the options of a close() or stop(), and returns the timeout in ms. Infinity: there is none. A negative time counts
- * as 0, because programs compute it from a deadline.
+ * Parses the options of a close() or stop(), and returns the timeout in ms, or Infinity if there is none. A negative
+ * timeout counts as 0, because applications compute it from a deadline.
  */
 export function closeTimeoutOf(call: string, options: unknown): number {
-  // As a listener, such a method gets an event, an error, or the name of a signal.
+  // When used as an event listener, such a method receives an event, an error, or the name of a signal.
   if (!isPlainObject(options) && !hasTimeout(options)) return Number.POSITIVE_INFINITY;
   const { timeoutMs = Number.POSITIVE_INFINITY } = checkOptionNames(call, options, ['timeoutMs']);
   if (typeof timeoutMs === 'number' && !Number.isNaN(timeoutMs)) return Math.max(0, timeoutMs);

@@ -1,6 +1,6 @@
 /**
- * Recognises what copying from a web page, a chat or a word processor leaves in a text: spaces that are not U+0020,
- * and Markdown code fences. Error messages name them, because the user cannot see the one and overlooks the other. Pure.
+ * Detects artifacts of copying from a web page, a chat or a word processor: spaces other than U+0020, and Markdown code
+ * fences. Error messages point them out, because the former are invisible and the latter are easily overlooked. Pure.
  */
 
 /** Matches a character that looks like a space, or like nothing, and that parsers do not skip. */

@@ -1,7 +1,6 @@
 /**
- * Reads text in the forms in which people and programs save it: UTF-8 or UTF-16, with or without a byte-order
- * mark, with lines that end with LF, CRLF or CR. kvd and kvctl read all files this way, so a file means the
- * same however it was saved. Pure.
+ * Detects and normalizes the encoding of text files: UTF-8 or UTF-16, with or without a byte-order mark, and with LF,
+ * CRLF or CR line endings. kvd and kvctl read all files this way, so a file means the same however it was saved. Pure.
  */
 import { isUtf8 } from 'node:buffer';
 import { TextDecoder } from 'node:util';
@@ -19,13 +18,13 @@ export class TextError extends Error {
   }
 }
 
-/** Number of bytes that tell the encoding. */
+/** The number of bytes needed to detect the encoding. */
 const HEAD_BYTES = 4;
 const [CR, LF] = [13, 10];
 
 /**
- * Takes the bytes of a text in pieces of any size. Returns them as UTF-8 without a byte-order mark, with
- * lines that end with LF.
+ * A streaming converter. Takes the bytes of a text in chunks of any size, and returns them as UTF-8 without a
+ * byte-order mark and with LF line endings.
  */
 export class PlainText {
   private head = Buffer.alloc(0);
@@ -33,7 +32,7 @@ export class PlainText {
   /** The last piece ended with CR. An LF at the start of the next one belongs to the same line end. */
   private afterReturn = false;
 
-  /** `keepsLineEnds`: lines end as they do in the file. */
+  /** `keepsLineEnds`: preserve the file's line endings. */
   constructor(private readonly keepsLineEnds = false) {}
 
   /** @throws TextError The bytes are not text */
@@ -98,12 +97,12 @@ export function decodePlain(plain: Buffer): string {
 /** Explains a line that is not UTF-8. Most of them were saved in the code page of Western Windows. */
 export function whyNoUtf8(line: Uint8Array): string {
   const byte = line[firstBroken(line)] ?? 0;
-  // Not TextDecoder: in some versions of Node.js it takes Windows-1252 for latin1.
+  // Not TextDecoder: some versions of Node.js decode Windows-1252 as latin1.
   const shown = WINDOWS_1252[byte - 0x80] ?? String.fromCharCode(byte);
   return `not UTF-8: byte 0x${byte.toString(16)}, "${shown}" in Windows-1252; ${SAVE_AS_UTF8} (iconv -f WINDOWS-1252 -t UTF-8)`;
 }
 
-/** Offset of the first byte that begins no character. */
+/** The offset of the first byte that does not start a valid UTF-8 sequence. */
 function firstBroken(bytes: Uint8Array): number {
   const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes);
   let at = 0;
@@ -131,7 +130,7 @@ interface Detected {
 }
 
 /**
- * Tells the encoding from the first bytes. Without a byte-order mark, a zero beside the first character means
+ * Detects the encoding from the first bytes. Without a byte-order mark, a zero byte next to the first character means
  * UTF-16.
  */
 function detect(head: Uint8Array): Detected {

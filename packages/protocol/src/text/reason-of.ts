@@ -1,4 +1,7 @@
-/** Why a file could not be used. Node.js puts the error code, the call and the path around the reason. */
+/**
+ * Extracts the reason from a file system error, without the error code, system call and path that Node.js puts around
+ * it.
+ */
 export function reasonOf(error: unknown): string {
   const message = error instanceof Error ? error.message : String(error);
   return message.replace(/^E[A-Z]+: /, '').replace(/, \w+( '.*)?$/, '');

@@ -1,4 +1,4 @@
-/** Says in plain words why a TLS connection was not made, from the errors of Node.js and OpenSSL. */
+/** Translates the TLS errors of Node.js and OpenSSL into plain explanations of why a connection failed. */
 
 const FOREIGN = 'its certificate is not of a CA that is trusted here';
 
@@ -25,7 +25,7 @@ export function whyUntrusted(code: string): string {
 
 const OTHER_HOST = 'ERR_TLS_CERT_ALTNAME_INVALID';
 
-/** Was a connection given up because the other end's certificate is bad? */
+/** Whether the connection failed because the peer's certificate is invalid. */
 export function isBadCertificate(error: Error): boolean {
   const code: unknown = Reflect.get(error, 'code');
   return typeof code === 'string' && (Object.hasOwn(CERTIFICATE, code) || code === OTHER_HOST);
@@ -40,7 +40,7 @@ export function whyNoTls(error: Error): string | undefined {
   if (code === 'ECONNRESET' && error.message.includes('before secure TLS connection'))
     return 'the connection was ended before TLS had begun';
   if (code !== 'EPROTO' && !code.startsWith('ERR_SSL_')) return undefined;
-  // OpenSSL takes the first bytes of an answer in plain HTTP for a record of TLS.
+  // OpenSSL misreads the first bytes of a plain HTTP response as a TLS record.
   return /wrong.version.number|packet.length.too.long|http.request|record.layer.failure/i.test(error.message)
     ? 'it speaks no TLS'
     : `TLS failed: ${/SSL routines:[^:]*:([^:]+)/.exec(error.message)?.[1] ?? error.message}`;
@@ -52,12 +52,12 @@ function mismatchIn(error: Error): string {
   return typeof reason === 'string' ? reason.replace(/\.$/, '') : error.message;
 }
 
-// Says why a request found no kvd: something else answers there, or kvd does, but only by TLS. Pure.
+// Explains why a request did not reach kvd: another service is listening there, or kvd accepts only TLS. Pure.
 
 /** First bytes of TLS records: an alert, and a part of a handshake. */
 const TLS_RECORDS = [0x15, 0x16];
 
-/** Undefined when the error has another cause; its own message then says which. */
+/** Returns undefined if the error has another cause, which its own message then describes. */
 export function whyNoKvd(error: Error): string | undefined {
   const noTls = whyNoTls(error);
   if (noTls !== undefined) return noTls;

@@ -1,9 +1,9 @@
 /**
- * Cluster time, in ms, as a leader moves it: by its own ticks, and by at most one election time-out for each
- * round that a quorum confirmed.
+ * The cluster clock, in ms. The leader advances it by its own ticks, and by at most one election timeout for each round
+ * that a quorum has confirmed.
  *
- * So no lease ends early. A jump of the wall clock has no effect, a suspended process does not tick, and a
- * leader that is cut off runs out of allowance.
+ * So no lease expires early: a jump of the wall clock has no effect, a suspended process does not tick, and a
+ * partitioned leader runs out of allowance.
  */
 import type { ClusterMs } from '@kvd/protocol';
 import { compareLeaders, type LeaderBallot, NO_LEADER } from '../wire/batch.js';
@@ -20,9 +20,9 @@ export class ClusterClock {
   ) {}
 
   /**
-   * Called by a leader before it ticks or reads the clock. A new leadership goes on from the time of the
-   * state. Time that an earlier leadership counted and put into no batch is forgotten: nobody knew of it, and
-   * leases that other leaders granted since would end early.
+   * Called by a leader before it ticks or reads the clock. A new leadership continues from the state machine's time.
+   * Time that an earlier leadership counted but never put into a batch is discarded: no other replica saw it, and
+   * leases that other leaders have granted since would expire early.
    */
   lead(ballot: LeaderBallot, stateMs: ClusterMs): void {
     if (compareLeaders(ballot, this.leader) === 0) return;

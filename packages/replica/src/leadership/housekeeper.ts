@@ -1,9 +1,9 @@
 /**
- * Proposes what a leader does by itself: it ends leases that are due, carries on the time while there are
- * leases and nobody writes, and compacts the history (retention.ts).
+ * The leader's background maintenance: it proposes lease expiry, advances cluster time while there are leases but no
+ * writes, and compacts the history (retention.ts).
  *
- * It goes by its own idea of the time, and by a state that may lag. Applying checks both again, so no lease
- * ends early.
+ * It relies on its own view of the time, and on a state that may lag. Both are checked again when the command is
+ * applied, so no lease expires early.
  */
 import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
@@ -12,11 +12,11 @@ import { HISTORY_BOUNDS, type HistoryBounds, OF_PROGRAMS, targetsAt } from './re
 const LEASES_EVERY_MS = 100;
 const COMPACT_EVERY_MS = 1_000;
 /**
- * A new leader goes on from the time of the last batch. Without writes, each change of the leader would give
- * leases back all the time since then, and clients would see their remaining time stand still.
+ * A new leader continues from the time of the last batch. Without writes, each leader change would extend leases by all
+ * the time since then, and clients would see their remaining TTL stand still.
  */
 const TELL_TIME_EVERY_MS = 1_000;
-/** Time between two reports about tokens, which last for days. */
+/** The interval at which cluster time is advanced for expiring tokens, which last for days. */
 const TELL_TOKENS_EVERY_MS = 60_000;
 
 export class Housekeeper {
@@ -30,7 +30,7 @@ export class Housekeeper {
     private readonly state: StateMachine,
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: () => void) => void,
-    /** The level of the cluster. */
+    /** The cluster version. */
     private readonly level: () => number,
     private readonly bounds: HistoryBounds = HISTORY_BOUNDS,
   ) {}
@@ -52,8 +52,8 @@ export class Housekeeper {
 
   private expireLeases(nowMs: ClusterMs): void {
     if (this.expiring) return;
-    // Time moves in whole ticks. A lease that was granted just before a tick has lived for up to one tick
-    // less than counted.
+    // Time advances in whole ticks. A lease that was granted just before a tick has lived for up to one tick less than
+    // counted.
     const leases = this.state.dueLeases(nowMs - this.tickMs, EXPIRE_LEASES_MAX);
     if (leases.length === 0) return;
     this.expiring = true;
@@ -62,7 +62,7 @@ export class Housekeeper {
     });
   }
 
-  /** Proposes a batch only for the time that it carries. */
+  /** Proposes an otherwise empty batch, only for its timestamp. */
   private tellTime(nowMs: ClusterMs): void {
     if (this.tellingTime || !this.isTimeWanted(nowMs)) return;
     this.tellingTime = true;

@@ -1,9 +1,9 @@
 /**
- * Proposes to delete the entries of journals that their retention does not cover any more. Each leader does so, and
- * only it, so no client has to run for it.
+ * Enforces journal retention: proposes to delete the entries that are no longer within their journal's retention. Every
+ * leader does this, and only the leader, so no client has to be running for it.
  *
- * Rule: the state is asked before each command which entries are surplus.
- * Why: somebody may have raised the retention since the last one.
+ * Rule: before each command, the state is queried again for the surplus entries.
+ * Why: the retention may have been raised since the last command.
  */
 import {
   type ClusterMs,
@@ -18,7 +18,7 @@ import type { StateMachine } from '../ports.js';
 const EVERY_MS = 1_000;
 const REASON = 'the retention of the journal';
 
-/** Numbers of a journal to delete at once. `to` is not one of them. */
+/** A range of a journal's entry numbers to delete with one command. `to` is exclusive. */
 interface Part {
   readonly prefix: string;
   readonly first: number;
@@ -28,10 +28,10 @@ interface Part {
 export class JournalTrimmer {
   private sinceMs = 0;
   private isBusy = false;
-  /** The time of the round, and the prefixes of the journals that are left in it. The last one is next. */
+  /** The time of the current round, and the prefixes of the journals that remain in it. The last one is next. */
   private nowMs: ClusterMs = 0;
   private round: string[] = [];
-  /** The number of the first entry that may be there, by prefix. A new leader has to find out. */
+  /** By prefix, the number of the first entry that may still exist. A new leader has to rediscover it. */
   private readonly firsts = new Map<string, number>();
 
   constructor(
@@ -52,7 +52,10 @@ export class JournalTrimmer {
     this.trim(Number.POSITIVE_INFINITY);
   }
 
-  /** Deletes at most so many entries, and then others. One command at a time, so that clients are not kept waiting. */
+  /**
+   * Deletes at most this many entries, then continues with the rest. Proposes one command at a time, so that clients
+   * are not delayed.
+   */
   private trim(most: number): void {
     const part = this.nextPart(most);
     this.isBusy = part !== null;
@@ -65,7 +68,7 @@ export class JournalTrimmer {
         this.firsts.set(prefix, to);
         this.trim(2 * count);
       } else if (error.code === 'KVD_TOO_LARGE' && count > 1) this.trim(Math.floor(count / 2));
-      // The cluster has too much to do, for instance, or another leader. The next round tries again.
+      // For instance, the cluster is overloaded or has a new leader. The next round retries.
       else this.isBusy = false;
     });
   }

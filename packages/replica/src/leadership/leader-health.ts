@@ -1,14 +1,13 @@
 /**
- * Decides when a leader hands over because it is slow. Every write waits for the leader, so one whose disk or
- * event loop is much slower than those of its peers slows down all of them.
+ * Slow-leader detection: decides when a leader transfers leadership because it is slow. Every write waits for the
+ * leader, so a leader whose disk or event loop is much slower than those of its peers slows down the whole cluster.
  *
- * A change of the leader costs a few round trips, and helps only if the next leader stays faster. So a leader
- * must be slow for a while, and leadership must not go round in circles: if leading itself makes a replica
- * slow, each one would hand over. Each time that leadership comes back soon, the next change waits twice as
- * long.
+ * A leader change costs a few round trips, and helps only if the next leader stays faster. So a leader must be slow for
+ * a while, and leadership must not flap: if leading itself makes a replica slow, every leader would transfer. Each time
+ * that leadership returns soon, the next transfer waits twice as long.
  *
- * If a disk hangs, nothing is written until another replica leads. Then leadership moves however recently it
- * came.
+ * If a disk hangs, nothing is written until another replica leads. Leadership is then transferred no matter how
+ * recently it was acquired.
  */
 import { memberOf, type ReplicaId } from '@kvd/paxos';
 import type { Ground } from '../ground.js';
@@ -17,47 +16,47 @@ import type { Standing } from '../membership/standing.js';
 export interface PeerHealth {
   /** The id of a voter that could lead. */
   readonly id: ReplicaId;
-  /** How long a synced write takes; null: not known, or reported too long ago. */
+  /** The latency of a synced write, or null if it is unknown or was reported too long ago. */
   readonly slowMs: number | null;
   /** How many slots the peer still has to learn. */
   readonly lag: number;
 }
 
-/** A leader hands over after being slow for this long without a break. */
+/** A leader transfers leadership after being continuously slow for this long. */
 export const SLOW_LEADER_MS = 5_000;
-/**
- * A leader is slow if a write takes it this many times as long as its peers, and at least this many ms more.
- */
+/** A leader is slow if its writes take this many times as long as its peers', and at least this many ms longer. */
 const SLOWER_FACTOR = 5;
 const SLOWER_BY_MS = 50;
-/** A replica with more to learn would keep everybody waiting. */
+/** A successor that lags further would stall the cluster while it catches up. */
 const LAG_SLOTS_MAX = 1024;
-/** How long leadership stays before it moves again, as a multiple of how long a leader has to be slow. */
+/**
+ * The hold time: how long leadership stays before it may move again, as a multiple of how long a leader must be slow.
+ */
 const HOLD_FACTOR = 12;
-/** Leadership that stayed away for longer than this many hold times does not count as going in circles. */
+/** Leadership that stayed away for longer than this many hold times does not count as flapping. */
 const BOUNCE_HOLDS = 4;
 const HOLD_FACTOR_MAX = 64 * HOLD_FACTOR;
 
 export class LeaderHealth {
   private holdMs: number;
   private slowForMs = 0;
-  /** Time since this replica last got leadership or handed it over. */
+  /** Time since this replica last acquired or transferred leadership. */
   private sinceMs = 0;
   private leads = false;
   private handedOver = false;
 
-  /** @param patienceMs how long a leader has to be slow; 0: it never hands over because of that */
+  /** @param thresholdMs how long a leader must be slow; 0 disables transfers for slowness */
   constructor(private readonly patienceMs: number = SLOW_LEADER_MS) {
     this.holdMs = HOLD_FACTOR * patienceMs;
   }
 
   /**
-   * Called regularly, whether this replica leads or not.
+   * Called regularly, whether or not this replica leads.
    *
    * @param dtMs time since the last call
-   * @param ownSlowMs how long a synced write takes this replica; null: it does not lead
+   * @param ownSlowMs this replica's latency for a synced write, or null if it does not lead
    * @param peers the other voters
-   * @returns the replica to hand over to now; null: none
+   * @returns the replica to transfer leadership to now, or null
    */
   tick(dtMs: number, ownSlowMs: number | null, peers: readonly PeerHealth[]): ReplicaId | null {
     this.sinceMs += dtMs;
@@ -89,8 +88,8 @@ export class LeaderHealth {
   }
 
   /**
-   * Compares with the median peer; of an even number, with the slower one in the middle. If half of the peers
-   * are as slow as the leader, another leader would have to wait for one of them.
+   * Compares with the median peer, or with the slower of the two middle ones if their number is even. If half of the
+   * peers are as slow as the leader, another leader would have to wait for one of them.
    */
   private isSlow(ownSlowMs: number, peers: readonly PeerHealth[]): boolean {
     const known = peers.flatMap(({ slowMs }) => (slowMs === null ? [] : [slowMs])).sort((a, b) => a - b);
@@ -103,7 +102,7 @@ function isMuchSlower(slowMs: number, thanMs: number): boolean {
   return slowMs > SLOWER_FACTOR * thanMs && slowMs > thanMs + SLOWER_BY_MS;
 }
 
-/** The fastest peer that has caught up; among equals, the one with less to learn. */
+/** The fastest peer that has caught up. Ties go to the one with less lag. */
 function fastest(peers: readonly PeerHealth[]): { readonly id: ReplicaId; readonly slowMs: number } | null {
   let best: { readonly id: ReplicaId; readonly slowMs: number; readonly lag: number } | null = null;
   for (const { id, slowMs, lag } of peers) {
@@ -114,7 +113,7 @@ function fastest(peers: readonly PeerHealth[]): { readonly id: ReplicaId; readon
   return best;
 }
 
-/** Gives LeaderHealth what the voters report, and hands over leadership when it says so. */
+/** Feeds the voters' reports to LeaderHealth, and transfers leadership when it decides so. */
 export class SlowLeader {
   private readonly health: LeaderHealth;
   private ticks = 0;

@@ -1,6 +1,6 @@
 /**
- * Fires the timers of queues at the leader: it proposes `tend-queues` for delayed jobs and schedules that are due, and for
- * work that an earlier revision left over. The state finds the work, and checks it again when it applies the command
+ * Queue timers, run by the leader: proposes `tend-queues` for delayed jobs and schedules that are due, and for work
+ * left over from an earlier revision. The state machine finds the work, and checks it again when it applies the command
  * (JOBS.md).
  *
  * Rule: each queue gets a command of its own.
@@ -17,7 +17,7 @@ import {
 import type { Tracer } from '../ground.js';
 import type { DueSchedule, Moment, StateMachine } from '../ports.js';
 
-/** After the state has refused a command, the schedules of its queue are not proposed for this long. */
+/** After the state machine has rejected a command, the schedules of its queue are not proposed for this long. */
 const REFUSED_BACKOFF_MS = 10_000;
 /** Users choose the names of time zones, so the set of unknown ones needs a bound. */
 const UNKNOWN_ZONES_MAX = 1_024;
@@ -30,13 +30,13 @@ interface QueueWork {
 
 export class QueueTender {
   private commandsInFlight = 0;
-  /** Until when the schedules of a queue are held back, in cluster time. */
+  /** By queue, the cluster time until which its schedules are held back. */
   private readonly heldBackUntilMs = new Map<string, number>();
   private readonly unknownZones = new Set<string>();
 
   constructor(
     private readonly state: Pick<StateMachine, 'queuesToTend'>,
-    /** Knows cron expressions and time zones. */
+    /** Evaluates cron expressions and time zones. */
     private readonly nextTime: NextTime,
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
     private readonly tracer: Pick<Tracer, 'event'>,
@@ -72,7 +72,10 @@ export class QueueTender {
     this.heldBackUntilMs.set(queue, clusterMs + REFUSED_BACKOFF_MS);
   }
 
-  /** 0: there is no further time. Null: this replica cannot tell, so the schedule stays due for a leader that can. */
+  /**
+   * Returns 0 if there is no further occurrence. Returns null if this replica cannot compute it, so that the schedule
+   * stays due for a leader that can.
+   */
   private nextMsOf(schedule: DueSchedule, moment: Moment): number | null {
     const { timetable, atMs } = schedule;
     if ('everyMs' in timetable) return nextRound(timetable.everyMs, atMs, moment.wallMs);
@@ -99,7 +102,7 @@ export class QueueTender {
   }
 }
 
-/** Rounds that were missed are left out. */
+/** Missed occurrences are skipped. */
 function nextRound(everyMs: number, atMs: number, wallMs: number): number {
   return atMs === 0 ? wallMs + everyMs : atMs + everyMs * (Math.floor((wallMs - atMs) / everyMs) + 1);
 }

@@ -1,6 +1,6 @@
 /**
- * Decides up to which revision the history may be compacted. It goes by what somebody has set (`kvctl compact`), or else by
- * the bounds of this replica. Pure.
+ * History retention: pure functions that decide up to which revision the history may be compacted. They use the
+ * retention set by an operator (`kvctl compact`), or else this replica's bounds.
  */
 import {
   type ClusterMs,
@@ -14,47 +14,46 @@ import {
 } from '@kvd/protocol';
 import type { HistoryMark, StateMachine } from '../ports.js';
 
-/** How much history is kept while nobody has set anything. Both hold for the keys of programs, too. */
+/** How much history is kept as long as no retention has been set. Both bounds also apply to system keys. */
 export interface HistoryBounds {
   readonly ms: number;
-  /** At most; the same again for the keys of programs. */
+  /** The maximum size. System keys get the same amount again. */
   readonly bytes: number;
 }
 
 export const HISTORY_BOUNDS: HistoryBounds = { ms: DEFAULT_HISTORY_MS, bytes: DEFAULT_HISTORY_BYTES };
 
-/** What is kept of the history, and how much may be. */
+/** How much history is retained, and its limits. */
 export interface HistoryKept {
-  /** It goes back at least so far, by the time of the cluster. */
+  /** The history reaches back at least this far, in cluster time. */
   readonly ms: number;
   readonly bytes: number;
-  /** 0: somebody has set a retention, which has no bound on the size. */
+  /** 0 if a retention has been set, which has no size limit. */
   readonly bytesMax: number;
   readonly keepRevisions: number;
-  /** The history of the keys below kvd/ is compacted through this revision. */
+  /** The history of the system keys (below kvd/) is compacted through this revision. */
   readonly programsCompactRevision: Revision;
 }
 
-/** Any key of programs. */
+/** A representative key of the system keyspace. */
 export const OF_PROGRAMS = rangeOfKey(Buffer.from('kvd/'));
 
-/** 0: nothing is to be compacted. */
+/** The revisions to compact through; 0 means that nothing is to be compacted. */
 export interface Targets {
   readonly all: Revision;
-  /** For the keys of programs. */
+  /** For system keys. */
   readonly programs: Revision;
 }
 
 /**
- * The history grows beyond a bound by this share of it, and at most by SLACK_MAX revisions, before it is
- * compacted.
+ * The history may exceed a bound by this fraction of it, and by at most SLACK_MAX revisions, before it is compacted.
  */
 const SLACK_SHARE = 0.1;
 const SLACK_MAX = 1_000;
-/** The same, for what goes by marks. */
+/** The same slack, for bounds that are measured in history marks. */
 const SLACK_MARKS = 4;
 
-/** @param level the level of the cluster */
+/** @param level the cluster version */
 export function targetsAt(
   state: StateMachine,
   nowMs: ClusterMs,
@@ -81,12 +80,12 @@ export function describeHistory(state: StateMachine, bounds = HISTORY_BOUNDS): H
   };
 }
 
-/** Has somebody set a retention? */
+/** True if a retention other than the default has been set. */
 function isSet({ retention }: StateMachine): boolean {
   return retention.keepRevisions !== DEFAULT_KEEP_REVISIONS || retention.keepMs !== DEFAULT_KEEP_MS;
 }
 
-/** The revision through which neither bound wants to keep the history. */
+/** The revision through which neither bound requires the history to be kept. */
 function targetAsSet(state: StateMachine, nowMs: ClusterMs): Revision {
   const { revision, compactRevision, marks, retention } = state;
   const { keepRevisions, keepMs } = retention;
@@ -104,7 +103,10 @@ function targetAsSet(state: StateMachine, nowMs: ClusterMs): Revision {
   return targets.length === 0 ? 0 : Math.min(...targets);
 }
 
-/** Keeps the last revisions and those of a time, whichever are more, as far as they fit. The latest one always stays. */
+/**
+ * Keeps a number of recent revisions or those of a recent period, whichever are more, as far as they fit the size
+ * limit. The latest one is always kept.
+ */
 function targetWithin(
   marks: readonly HistoryMark[],
   nowMs: ClusterMs,

@@ -1,7 +1,7 @@
 /**
- * Sends chosen values from the log to replicas that are behind, page by page, or tells them that the slots
- * are cut and they need a snapshot. Only slots through the log's chosenThrough are sent: above it, the log
- * may hold values that were accepted and never chosen. (S4)
+ * Log catch-up: sends chosen values from the log to lagging replicas, page by page, or notifies them that the slots are
+ * truncated and they need a snapshot. Only slots through the log's chosenThrough are sent: above it, the log may hold
+ * values that were accepted but never chosen. (S4)
  */
 import type { Message, ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
@@ -20,7 +20,7 @@ interface Ask {
 }
 
 export class CatchUp {
-  /** The latest question of each peer. Only the last one matters. */
+  /** The latest request of each peer. Earlier ones are superseded. */
   private readonly waiting = new Map<ReplicaId, Ask>();
   private reading = false;
 
@@ -38,8 +38,8 @@ export class CatchUp {
       return;
     }
     if (fromSlot > driver.chosenThrough || driver.hasFailed) {
-      // The slot is known to be chosen, but perhaps not in the log yet. With chosenThrough written, the next
-      // question can be answered.
+      // The slot is known to be chosen, but may not be in the log yet. Once chosenThrough is written, the next request
+      // can be served.
       if (fromSlot <= this.chosenThrough()) this.handler.wantChosenThrough();
       this.answer(to, []);
       return;
@@ -74,8 +74,8 @@ export class CatchUp {
   }
 
   /**
-   * Tells a peer that the slot is cut, because it cannot be read. Otherwise a peer that knows nobody else
-   * ahead of it would ask for ever.
+   * Reports an unreadable slot to a peer as truncated. Otherwise a peer that knows no other replica ahead of it would
+   * retry forever.
    */
   onUnreadable(to: ReplicaId, slot: Slot): void {
     this.handler.send(to, { type: 'cut', cutThrough: slot });

@@ -1,27 +1,27 @@
-/** Cuts slots from the log that are in the durable state and that nobody else needs. (S9) */
+/** Log truncation: removes slots that are covered by the durable state and are not needed by anything else. (S9) */
 import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
 import { hasWitness } from '@kvd/paxos';
 import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
 import { LogWindow } from './log-window.js';
 
-/** The log is cut in steps of at most this many slots, so that no write takes long. */
+/** The log is truncated in steps of at most this many slots, so that no write takes long. */
 const CUT_STEP_SLOTS = 256;
 /**
- * The log keeps at most this many bytes of batches behind the applied slots, however few slots that are. With a
- * quarter of it, a replica that was away for two seconds of large writes would need a snapshot.
+ * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
+ * replica that missed two seconds of large writes would need a snapshot.
  */
 const LOG_BYTES_KEPT = 256 * 1024 * 1024;
 /**
- * How many times as many slots the log keeps while an archive reads it, within the same limit of bytes. The
- * archive may be away for some minutes.
+ * While an archive reads the log, this many times as many slots are kept, within the same byte limit. The archive may
+ * be offline for a few minutes.
  */
 const READ_TIMES = 10;
 
 export interface LogCutterHandler {
   /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
   keepFrom(): Slot;
-  /** Whoever copies the log has it up to here; Infinity: nobody does. */
+  /** The position up to which external readers have copied the log, or Infinity if there are none. */
   readFrom(): Slot;
   /** Every data voter holds everything durably through this slot. (W1) */
   heldThrough(): Slot;
@@ -43,7 +43,7 @@ export class LogCutter {
     this.readWindow = new LogWindow(READ_TIMES * snapshotSlots, LOG_BYTES_KEPT);
   }
 
-  /** The log is cut through this slot, at the latest when the present write is done. */
+  /** The log is truncated through this slot, at the latest when the current write completes. */
   get cutThrough(): Slot {
     return Math.max(this.askedThrough, this.driver.cutThrough);
   }
@@ -55,11 +55,11 @@ export class LogCutter {
   }
 
   /**
-   * Cuts one step, if there is enough to cut. Must not be called while the state is distrusted.
+   * Truncates one step, if there is enough to truncate. Must not be called while the state is distrusted.
    *
-   * Rule: only slots in the durable state are cut, and the last alpha slots always stay. (S9)
-   * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority
-   *   has what is cut here, and one of them can give a newer state if ours is lost later.
+   * Rule: only slots in the durable state are truncated, and the last alpha slots are always kept. (S9)
+   * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority has what
+   *   is truncated here, and one of them can supply a newer state if ours is lost later.
    */
   cut(): void {
     const { durableThrough } = this.state;
@@ -77,8 +77,8 @@ export class LogCutter {
   }
 
   /**
-   * With a witness, no log is cut above what every data voter holds. The witness's entry may be all that is
-   * left of a value, or ours may be. This holds until the slots that a witness voted on are cut. (W1)
+   * With a witness, no log is truncated above what every data voter holds. The witness's entry, or ours, may be the
+   * only remaining copy of a value. This applies until the slots that a witness voted on are truncated. (W1)
    */
   witnessBound(): Slot {
     const isBound = this.node.history.all.some(({ configuration }) => hasWitness(configuration));

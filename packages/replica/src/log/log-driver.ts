@@ -1,7 +1,6 @@
 /**
- * Writes to the log, one write at a time, and holds back the messages that wait for the write. No message
- * leaves that says something which is not on disk yet (S1), or that comes from a role that was killed
- * meanwhile.
+ * Writes to the log, one write at a time, and holds back the messages that depend on the write. No message is sent that
+ * asserts something which is not on disk yet (S1), or that comes from a role that was killed in the meantime.
  */
 import type { Envelope, MarkerNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
 import { withoutRole } from '@kvd/paxos';
@@ -18,14 +17,14 @@ export class LogDriver {
   readonly replicaId: ReplicaId;
   /** Number of the last synced write. */
   marker: MarkerNumber = 0;
-  /** The log holds every chosen value through this slot, except those that were cut. */
+  /** The log holds every chosen value through this slot, except those that were truncated. */
   chosenThrough: Slot = 0;
   cutThrough: Slot = 0;
-  /** The slot of the last cut that came with a snapshot. */
+  /** The slot of the last truncation caused by installing a snapshot. */
   installedThrough: Slot = 0;
   /**
-   * Did the last write work? A log that was reloaded after a failure has to show it first: it can be read on a
-   * full disk, too.
+   * True if the last write succeeded. A log that was reloaded after a failure must first prove this, because reading
+   * also works on a full disk.
    */
   takesWrites = true;
   private after: readonly Envelope[] = [];
@@ -47,9 +46,7 @@ export class LogDriver {
     return this.failed;
   }
 
-  /**
-   * Called for each Ready with something to persist. The core gives no other one until the write is done.
-   */
+  /** Called for each Ready with something to persist. The core issues no further write until this one completes. */
   write(persist: Persist, after: readonly Envelope[]): void {
     this.after = after;
     if (this.reloading) {

@@ -1,20 +1,20 @@
 /**
- * The beginning of a log, for a witness that lags. A witness keeps no state, so it takes no snapshot and
- * skips to the first slot that the log still has. (W2)
+ * The start of a log, for a lagging witness. A witness keeps no state, so instead of installing a snapshot it skips to
+ * the first slot that the log still has. (W2)
  */
 import type { ConfigurationAt, ConfigurationHistory, Slot } from '@kvd/paxos';
 
 export interface LogHead {
-  /** The log is cut through this slot. */
+  /** The log is truncated through this slot. */
   readonly slot: Slot;
   readonly configurations: readonly ConfigurationAt[];
 }
 
 /**
- * The head of this replica's log; null: a witness must not skip to it.
+ * The head of this replica's log, or null if a witness must not skip to it.
  *
- * Rule: what was cut behind our own state, every data voter holds (W1). A cut that came with a snapshot shows
- *   only that we hold it. There, the slot must be one that all hold.
+ * Rule: every data voter holds what was truncated behind our own state (W1). A truncation caused by a snapshot shows
+ *   only that we hold it. In that case, the slot must be one that all of them hold.
  */
 export function logHeadOf(
   log: { readonly cutThrough: Slot; readonly installedThrough: Slot },

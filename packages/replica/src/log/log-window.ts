@@ -1,12 +1,11 @@
 /**
- * How much of the log stays behind the applied slots for replicas that lag: a number of slots, and at most a
- * number of bytes. Without the second bound, ten thousand large batches would fill a disk, and every start
- * would have to verify them. Sizes are known only for slots applied by this process; older slots are bounded
- * by number.
+ * The log retention window: how many applied slots are kept for lagging replicas, limited both by count and by bytes.
+ * Without the byte limit, ten thousand large batches would fill a disk, and every start would have to verify them.
+ * Sizes are known only for slots applied by this process; older slots are limited by count only.
  */
 import type { Slot } from '@kvd/paxos';
 
-/** The number is checked once in this many slots, not with every slot. */
+/** The count is checked once per this many slots, not for every slot. */
 const SHRINK_SLOTS = 256;
 
 export class LogWindow {

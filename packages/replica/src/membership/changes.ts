@@ -1,6 +1,6 @@
 /**
- * Turns a requested change into steps from the present configuration, with what each of them survives, or says
- * why it is refused. What it knows of other replicas comes from the Standing.
+ * Plans membership changes: turns a requested change into steps from the current configuration, each with its fault
+ * tolerance, or gives the reason why it is refused. Information about other replicas comes from the progress tracker.
  */
 import {
   type Configuration,
@@ -28,10 +28,10 @@ export type Resolution =
   | { readonly type: 'refused'; readonly message: string }
   /** The change cannot be decided yet. */
   | { readonly type: 'later'; readonly message: string }
-  /** The first step is proposed now. The leader takes the others by itself when they are possible. */
+  /** The first step is proposed now. The leader takes the others automatically when they become possible. */
   | { readonly type: 'steps'; readonly steps: readonly Step[] }
-  /** The new leader; 0: the fittest replica. */
-  /** `to` is as it was requested, where 0 leaves the choice of the successor to the leader. */
+  /** A leadership transfer to `successor`. */
+  /** `to` is the requested target, where 0 lets the leader choose the most suitable successor. */
   | { readonly type: 'hand-over'; readonly to: ReplicaId; readonly successor: ReplicaId };
 
 const nothing = (message: string): Resolution => ({ type: 'nothing', message });
@@ -116,7 +116,7 @@ function promotionOf({ replicaId, promoteTo, replaces }: Member): string {
   return `make replica ${replicaId} a ${promoteTo}${leaving}, once it has caught up`;
 }
 
-/** The wish becomes part of the configuration first, so that a later leader can carry it out, too. */
+/** The intended promotion is first recorded in the configuration, so that a later leader can also complete it. */
 function promote(
   member: Member,
   members: readonly Member[],
@@ -189,7 +189,7 @@ function moveLeader(to: ReplicaId, member: Member | undefined, standing: Standin
 
 type Draft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
 
-/** Each step builds on the one before. The slots that they name in `replaces` are not known yet. */
+/** Each step builds on the previous one. The slots for their `replaces` fields are not known yet. */
 function steps(standing: Standing, drafts: readonly Draft[]): Resolution {
   const result: Step[] = [];
   let before = standing.latest;

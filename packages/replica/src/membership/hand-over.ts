@@ -1,11 +1,11 @@
 /**
- * Carries out `move-leader` (leadership transfer). The leader steps down and tells its successor to campaign. That may
- * fail: the message is lost, or the successor stalls until another replica has won an election.
+ * Leadership transfer (`move-leader`). The leader steps down and asks its successor to campaign. That can fail: the
+ * message may be lost, or the successor may stall until another replica has won an election.
  *
- * Rule: the request is answered only when this replica has heard from the next leader. If that is the wrong one, the
- *   request goes to it, which hands over in turn.
- * Why it ends: each failure leaves the cluster without a leader for an election timeout. So a replica refuses to hand
- *   over to a successor that has just failed it twice.
+ * Rule: the request is answered only when this replica has heard from the next leader. If that is the wrong replica,
+ *   the request is forwarded to it, and it transfers leadership in turn.
+ * Why it terminates: each failure leaves the cluster without a leader for an election timeout. So a replica refuses to
+ *   transfer to a successor for which it has just failed twice.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import type { MembersReport } from '@kvd/protocol';
@@ -19,7 +19,7 @@ const FORGET_AFTER_ELECTIONS = 25;
 export interface HandOverRequest {
   readonly pending: Pending;
   readonly successor: ReplicaId;
-  /** False if the request names no replica, so that any other leader fulfils it. */
+  /** False if the request names no replica, so that any other leader satisfies it. */
   readonly isNamed: boolean;
   /** The members as the leader knew them. Once it has stepped down, they no longer report to it. */
   readonly report: MembersReport;
@@ -37,7 +37,7 @@ export class HandOver {
 
   constructor(private readonly host: MembershipHost) {}
 
-  /** Why leadership is not handed to this replica now; empty: it may be. */
+  /** Why leadership may not be transferred to this replica now, or '' if it may. */
   whyRefused(successor: ReplicaId): string {
     const count = this.failures.get(successor)?.count ?? 0;
     if (count < FAILURES_MAX) return '';

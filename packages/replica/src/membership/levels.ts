@@ -1,4 +1,4 @@
-/** What may be in the log: what every member understands (PROTOCOL.md, "Levels"). */
+/** Cluster versions: the log may contain only what every member supports (PROTOCOL.md, "Levels"). */
 import { type Identity, levelOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {
   levelOfRequest,
@@ -13,29 +13,29 @@ import type { FoundingReplica } from '../api.js';
 
 export class Levels {
   constructor(
-    /** The level that this replica understands. */
+    /** The highest cluster version that this replica supports. */
     readonly own: number,
     private readonly self: Identity,
     private readonly neighbours: Neighbours,
     private readonly node: () => PaxosNode,
   ) {}
 
-  /** The level that the member understands; null: it is away. */
+  /** The highest cluster version that the member supports, or null if it is not connected. */
   ofMember(member: Member): number | null {
     if (member.incarnation === this.self.incarnation) return this.own;
     return this.neighbours.with(member)?.level ?? null;
   }
 
   /**
-   * The level of what may be proposed in the next slot. It never falls, so that holds for all later slots
-   * too.
+   * The cluster version that applies to proposals in the next slot. It never decreases, so it also holds for all later
+   * slots.
    */
   get present(): number {
     const { history, chosenThrough } = this.node();
     return history.founded ? levelOf(history.at(chosenThrough + 1)) : 0;
   }
 
-  /** The level that all founding members understand; 0 while one of them is not connected. */
+  /** The cluster version that all founding members support; 0 while one of them is not connected. */
   ofFounders(founding: readonly FoundingReplica[]): number {
     const others = founding.filter(({ id }) => id !== this.self.replicaId);
     const levels = others.map(({ id }) => Math.min(...this.neighbours.of(id).map(({ level }) => level)));
@@ -43,8 +43,8 @@ export class Levels {
   }
 
   /**
-   * Does the peer understand notices, and answers that tell what was applied? For a peer that is not connected,
-   * the level of the cluster tells.
+   * Does the peer support notices, and responses that report what was applied? For a peer that is not connected, the
+   * cluster version decides.
    */
   isPrompt(peer: ReplicaId): boolean {
     const peers = this.neighbours.of(peer);
@@ -53,20 +53,20 @@ export class Levels {
   }
 
   /**
-   * Why not every member would understand the request; empty: every one does, or the leader has to say. Null:
-   * that is not known yet.
+   * Returns why some member would not support the request. Returns '' if all of them do or the leader must decide, and
+   * null if that is not known yet.
    *
-   * Rule: an established leader decides. Any other replica may lack the slots that raised the level, and only
-   *   refuses what its leader would not understand.
-   * Why it matters: a level that is too low for tokens also says that nobody needs one.
+   * Rule: an established leader decides. Any other replica may lack the slots that raised the cluster version, and
+   *   rejects only what its leader would not support.
+   * Why it matters: a cluster version that is too low for tokens also implies that no request needs one.
    */
   whyTooNew(request: Request, token: TokenId): string | null {
     const needed = levelOfRequest(request);
     const { history, isLeading, isEstablished, leader } = this.node();
-    // Below the level of tokens, the log gets commands without them.
+    // Below the cluster version that introduces tokens, commands are logged without them.
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
     const wanted = hasToken ? Math.max(needed, TOKENS_LEVEL) : needed;
-    // Most requests need no level, and come through here.
+    // The fast path: most requests need no particular cluster version.
     if (wanted === 0 || !history.founded || wanted <= this.present) return '';
     if (isLeading && !isEstablished) return null;
     if (needed <= this.present || (!isLeading && this.isKnownTo(leader, needed))) return '';
@@ -80,7 +80,7 @@ export class Levels {
     );
   }
 
-  /** Does the leader understand the level? True while there is none, because the request waits for one. */
+  /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */
   private isKnownTo(leader: ReplicaId, needed: number): boolean {
     return this.neighbours.of(leader).every(({ level }) => level >= needed);
   }

@@ -1,10 +1,9 @@
 /**
- * The members of the cluster, and how they change (MEMBERSHIP.md). Every replica reports how it does.
- * The leader admits members again that lost their disk, promotes learners that have caught up, carries out
- * requested changes, and dismisses replicas that were removed. It makes one change at a time, and waits until
- * it is done.
+ * Cluster membership and membership changes (MEMBERSHIP.md). Every replica reports its progress and health. The leader
+ * readmits members that lost their disk, promotes learners that have caught up, executes requested changes, and tells
+ * removed replicas to stop. It makes one change at a time, and waits until it is complete.
  *
- * This file decides when a change is wise. That changes are safe at any time is ensured by the core. (S11)
+ * This file decides when a change is advisable. The core ensures that changes are safe at any time. (S11)
  */
 import {
   type ChosenEntry,
@@ -38,13 +37,13 @@ import { referralFor, referralIn, WitnessGuard } from './witness-guard.js';
 import { type MembershipHost, Standing } from './standing.js';
 import { surveyOf } from './survey.js';
 
-/** A replica that is to lead may take this share of the request's time to catch up. */
+/** The target of a leadership transfer may take this fraction of the request's timeout to catch up. */
 const CATCH_UP_SHARE = 0.6;
-/** A replica that was removed ends within so many reports. */
+/** A removed replica stops within this many reports. */
 const LEAVING_REPORTS = 20;
-/** A step that has to wait is traced once in this many reports. */
+/** A step that has to wait is traced once per this many reports. */
 const SAY_EVERY = 50;
-/** One report in this many goes to everybody, if anything was written since the last one that did. */
+/** One report in this many is broadcast to all replicas, if anything was written since the last broadcast. */
 const TO_ALL_EVERY = 10;
 
 export class Membership {
@@ -59,23 +58,20 @@ export class Membership {
   } | null = null;
   private doneSlot: Slot = 0;
   private readonly everNamed = new Set<string>();
-  /** The last tick at which a change was not done. */
+  /** The last tick at which a change was still in progress. */
   private changingAt = 0;
   private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
-  /**
-   * The round that was confirmed last when this replica last looked. A leader without a newer one dismisses
-   * nobody.
-   */
+  /** The confirmed round as of the last check. A leader dismisses replicas only after a newer round is confirmed. */
   private dismissalRound = 0;
   private notes = new Map<ReplicaId, string>();
   private ticksSinceReport = 0;
-  /** Until this tick, reports go to everybody, not only to the leader. */
+  /** Until this tick, reports are broadcast instead of going only to the leader. */
   private introducedTick = 0;
   private reportsToLeader = 0;
-  /** The marker of the last report that went to everybody. */
+  /** The marker of the last report that was broadcast. */
   private markerToldAll = 0;
 
-  /** Did any known configuration ever name this incarnation? */
+  /** Has any known configuration ever listed this incarnation? */
   private wasNamed: boolean;
   private readonly node: PaxosNode;
   private readonly tracer: Tracer;
@@ -86,17 +82,17 @@ export class Membership {
     this.standing = new Standing(host);
     this.guard = new WitnessGuard(this.node, this.standing);
     this.transfer = new HandOver(host);
-    // A replica that was never named was asked for no promise.
+    // A replica that was never listed was never asked for a promise.
     const { promised } = host.ports.log.recovered;
     this.wasNamed = this.node.history.names(host.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
-  /** With a witness, no log is cut above this slot. (W1) */
+  /** With a witness, no log is truncated above this slot. (W1) */
   get heldThrough(): Slot {
     return this.guard.heldThrough;
   }
 
-  /** Should nothing else be proposed for a moment? (W3) */
+  /** True if other proposals should pause briefly. (W3) */
   get wantsQuiet(): boolean {
     return this.guard.wantsQuiet;
   }
@@ -117,8 +113,8 @@ export class Membership {
   }
 
   /**
-   * A heartbeat or its answer leaves. A report that is due is sent together with it, so that it does not wake
-   * up a process on its own.
+   * Called when a heartbeat or its response is sent. A report that is due is sent along with it, so that it does not
+   * cause a separate process wakeup.
    */
   onHeartbeat(): void {
     if (this.ticksSinceReport >= this.standing.reportTicks - 1) this.report();
@@ -135,8 +131,8 @@ export class Membership {
   }
 
   /**
-   * Called with the chosen values that a peer sent, after the log has taken what fits. Returns true if they
-   * name new members to dial.
+   * Called with the chosen values that a peer sent, after the log has taken those that fit. Returns true if they list
+   * new members to dial.
    */
   onChosen(entries: readonly ChosenEntry[]): boolean {
     const referral = referralIn(entries, this.node.chosenThrough);
@@ -144,9 +140,9 @@ export class Membership {
   }
 
   /**
-   * A replica that connects is told at once how far our log goes, by leaders and followers alike. If it
-   * remembers more, our directory was rolled back. Soon the leader would have brought us up to date, and
-   * nobody could tell any more. (S5)
+   * Leaders and followers alike immediately report to a newly connected replica how far their log goes. If it remembers
+   * more, our directory was rolled back. The leader would soon bring us up to date, after which the rollback could no
+   * longer be detected. (S5)
    */
   onConnected(from: Identity): void {
     this.standing.reports.onConnected(from);
@@ -154,7 +150,7 @@ export class Membership {
     this.ticksSinceReport = this.standing.reportTicks;
   }
 
-  /** The state or the log was lost, or is there again. The leader must not rely on our last report. */
+  /** Called when the state or the log was lost or restored. The leader must not rely on our last report. */
   onStateChanged(): void {
     this.report();
   }
@@ -164,23 +160,22 @@ export class Membership {
     const { chosenThrough, history } = this.node;
     const { latest } = history;
     const isNamed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
-    // The sender may not know something that we still have to learn: that the configuration names us again.
+    // We may still have to learn something that the sender does not know: that the configuration lists us again.
     const knowsAll = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
     if (incarnation !== identity.incarnation || !this.wasNamed || isNamed || !knowsAll) return;
     this.tracer.event('warn', 'removed', { slot });
     this.host.loop.onFailure({ kind: 'removed', slot });
   }
 
-  /** A request about members reached the leader. */
+  /** Handles a membership request on the leader. */
   ask(pending: Pending, query: MembersQuery): void {
     if (query.change === null || query.plan) this.answer(pending, query);
     else this.asked.push({ pending, query, atTick: this.ticks });
   }
 
   /**
-   * A slot was applied, or came with a snapshot. If the last change was proposed there, checks that it was
-   * chosen. Another leader's change may have been chosen instead, before this one noticed that it leads no
-   * more.
+   * Called when a slot was applied or covered by a snapshot. If the last change was proposed there, checks that it was
+   * chosen. Another leader's change may have been chosen instead, before this leader noticed that it was deposed.
    */
   onApplied(slot: Slot): void {
     const { proposed } = this;
@@ -197,12 +192,12 @@ export class Membership {
     else this.host.requests.retry(proposed.asked, 'another configuration was chosen first');
   }
 
-  /** What `kvctl member list` says about a member that is not as it should be. */
+  /** The note that `kvctl member list` shows for a member that has a problem. */
   noteOn(id: ReplicaId): string {
     return this.notes.get(id) ?? '';
   }
 
-  /** Is the latest change done? Then the replicas that left may stop. */
+  /** True if the latest change is complete. The removed replicas may then stop. */
   get isDone(): boolean {
     const { latest } = this.node.history;
     return latest !== undefined && (latest.configuration.replaces === 0 || this.doneSlot === latest.slot);
@@ -231,11 +226,11 @@ export class Membership {
     if (node.confirmedRound > this.dismissalRound) this.dismiss();
     this.dismissalRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
-    // Leadership may have been handed over.
+    // Leadership may have been transferred.
     if (!this.serveAsked() && node.canPropose) this.actAlone();
   }
 
-  /** The leadership is over. */
+  /** Called when the leadership ends. */
   retire(): void {
     this.standing.retire();
     this.guard.endQuiet();
@@ -263,7 +258,10 @@ export class Membership {
     this.tracer.event('info', 'members-change-done', { slot: latest.slot });
   }
 
-  /** Was it a member a moment ago? Then it does not wait to be added, though it still runs. */
+  /**
+   * True if this incarnation was a member until recently. It is then not waiting to be added, although it is still
+   * running.
+   */
   isLeaving(incarnation: string): boolean {
     return (
       this.everNamed.has(incarnation) &&
@@ -271,7 +269,7 @@ export class Membership {
     );
   }
 
-  /** Tells connected replicas that are no members any more to stop. */
+  /** Tells connected replicas that are no longer members to stop. */
   private dismiss(): void {
     const { latest } = this.node.history;
     if (!latest || !this.isDone) return;
@@ -279,8 +277,8 @@ export class Membership {
       const successor = latest.configuration.members.find(
         ({ replicaId }) => replicaId === identity.replicaId,
       );
-      // This may be the member itself, after the loss of its disk. While the incarnation that the
-      // configuration names is away, this one may be admitted again, so it is not dismissed.
+      // This may be the member itself, after losing its disk. While the incarnation that the configuration lists is
+      // unreachable, this one may be readmitted, so it is not dismissed.
       if (successor && !this.standing.isReachable(successor)) continue;
       this.host.traffic.send(identity.replicaId, {
         type: 'dismissed',
@@ -298,11 +296,11 @@ export class Membership {
     const { pending, query } = first;
     const resolution = resolve(first.query.change, this.standing);
     const refusal = refusalOf(resolution, query.force);
-    // A leader that has only just begun may not have heard from everybody yet.
+    // A newly elected leader may not have heard from all replicas yet.
     const isLater = resolution.type === 'later' || (refusal !== '' && this.standing.hasJustBegun);
     if (isLater) {
       pending.waitsFor = resolution.type === 'later' ? resolution.message : refusal;
-      // Refused in time: a follower that has passed it on could only say that the outcome is unknown.
+      // Reject before the timeout: a follower that forwarded the request could only report an unknown outcome.
       const isOver =
         query.change?.type === 'move-leader' &&
         this.ticks - first.atTick > this.host.ticks(pending.request.timeoutMs * CATCH_UP_SHARE);
@@ -327,7 +325,7 @@ export class Membership {
     this.transfer.begin({ pending, successor, isNamed: to !== 0, report });
   }
 
-  /** Takes one step that needs no request. */
+  /** Makes at most one change that needs no request. */
   private actAlone(): void {
     const { latest } = this.node.history;
     if (!latest) return;
@@ -341,13 +339,13 @@ export class Membership {
   }
 
   /**
-   * Raises the level of the log.
+   * Raises the cluster version.
    *
-   * Rule: the cluster gets the highest level that every member understands. A member that is away counts as
-   *   level 0, because it may come back with its old version.
-   * Why safe: a replica that does not understand the level cannot read this configuration, and learns no slot
-   *   after it. Commands that need the level are proposed only where the configuration is in force, which is
-   *   after it. (PROTOCOL, "Levels")
+   * Rule: the cluster gets the highest version that every member supports. A member that is not connected counts as
+   *   version 0, because it may return with its old release.
+   * Why safe: a replica that does not support the version cannot decode this configuration, and learns no slot after
+   *   it. Commands that need the version are proposed only where the configuration is in force, which is after it.
+   *   (PROTOCOL, "Levels")
    */
   private raiseLevel(latest: ConfigurationAt): void {
     const { members } = latest.configuration;
@@ -392,7 +390,7 @@ export class Membership {
     return this.proposeAlone(next, `make replica ${member.replicaId} a ${member.promoteTo}`);
   }
 
-  /** The member has a new address. It may be the leader itself. */
+  /** Records a member's new address. The member may be the leader itself. */
   private move(member: Member, members: readonly Member[]): boolean {
     const { neighbours } = this.host;
     const isSelf = member.incarnation === this.host.identity.incarnation;
@@ -436,21 +434,21 @@ export class Membership {
   }
 
   /**
-   * The token that asked for a change, for the log. Nothing if the cluster did it by itself, or nobody showed a
-   * token.
+   * The name of the token that requested a change, for logging. Empty if the change was automatic or no token was
+   * presented.
    */
   private askedBy(asked: Pending | null): { readonly by?: string } {
     const by = asked === null ? '' : this.host.ports.state.rights.nameOf(asked.token);
     return by === '' ? {} : { by };
   }
 
-  // Telling
+  // Reports
 
   /**
-   * Tells the leader how this replica does, and now and then everybody.
+   * Sends this replica's report to the leader, and occasionally to all replicas.
    *
-   * Rule: every replica hears how much the others have written, soon after they did.
-   * Why it matters: when the leader is gone, only they can notice that a directory was rolled back. (S5)
+   * Rule: every replica learns how much the others have written, soon after they did.
+   * Why it matters: when the leader is gone, only they can detect that a directory was rolled back. (S5)
    */
   private report(): void {
     const { host, node } = this;
@@ -498,7 +496,7 @@ export class Membership {
   }
 }
 
-/** Why the request is not carried out; empty: it can be. */
+/** Why the request is refused, or '' if it can be executed. */
 function refusalOf(resolution: Resolution, force: boolean): string {
   if (resolution.type === 'refused') return resolution.message;
   if (resolution.type !== 'steps') return '';

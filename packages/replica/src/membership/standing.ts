@@ -1,6 +1,6 @@
 /**
- * What this replica knows of the others: which are there, how far each disk goes, which have caught up, and which
- * lost their disks.
+ * The progress tracker: what this replica knows about the others. It tracks which are reachable, how far each one's
+ * durable data goes, which have caught up, and which have lost their disks.
  */
 import type {
   Configuration,
@@ -17,23 +17,23 @@ import type { ReplicaFailure } from '../api.js';
 import type { Pending } from '../requests/pending.js';
 import type { Report } from '../wire/peer-codec.js';
 
-/** A replica follows if it holds what was chosen this many reports ago. */
+/** A replica is keeping up if it holds what was chosen this many reports ago. */
 const REPORTS_BACK = 5;
 
-/** What the membership uses of its replica. */
+/** The parts of the replica that membership depends on. */
 export interface MembershipHost extends Ground {
   /** Through this slot the replica has every chosen value on its disk. */
   readonly keeper: { readonly durableThrough: Slot };
-  /** Asks for a request again, here or at the next leader. */
+  /** Retries a request, here or at the next leader. */
   readonly requests: { retry(pending: Pending, why: string): void };
   readonly loop: { onFailure(failure: ReplicaFailure): void };
 }
 
-/** A connected replica that the configuration does not name, or names with another incarnation. */
+/** A connected replica that the configuration does not list, or lists with another incarnation. */
 export interface Stranger {
   readonly identity: Identity;
   readonly address: string;
-  /** Is the replica a witness? Null: it has not reported yet. */
+  /** Whether the replica is a witness; null if it has not reported yet. */
   readonly witness: boolean | null;
 }
 
@@ -79,7 +79,7 @@ export class Standing {
     this.reports.dropTargets();
   }
 
-  /** The latest configuration. To be asked only of a replica that has one. */
+  /** The latest configuration. Must only be read on a replica that has one. */
   get latest(): ConfigurationAt {
     const { latest } = this.node.history;
     if (!latest) throw new Error('asked about members before there are any');
@@ -104,7 +104,7 @@ export class Standing {
     return this.isSelf(identity) || (this.isConnected(identity) && this.reports.of(identity) !== null);
   }
 
-  /** Why the replica cannot vote now; empty: it can. */
+  /** Why the replica cannot vote now, or '' if it can. */
   whyMute(identity: Identity): string {
     if (!this.isReachable(identity)) {
       const isReplaced = this.host.ports.transport.isReplaced?.(identity.replicaId);
@@ -126,8 +126,8 @@ export class Standing {
   }
 
   /**
-   * Why the replica has not caught up; empty: it has. It must hold what was chosen when this leader first heard
-   * of it, and have kept up since.
+   * Why the replica has not caught up, or '' if it has. It must hold what was chosen when this leader first heard of
+   * it, and must have kept up since.
    */
   whyBehind(identity: Identity): string {
     if (this.isSelf(identity)) return '';
@@ -135,15 +135,15 @@ export class Standing {
     const target = this.reports.target(identity);
     if (durable === undefined || target === null) return 'it has not reported yet';
     if (durable >= Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough)) return '';
-    // The slots of a recovered cluster begin high, so their number would mislead.
+    // The slots of a recovered cluster start at a high number, so a slot count would be misleading.
     if (durable === 0) return 'it catches up, and has no data yet';
     const behind = this.node.chosenThrough - durable;
     return `it catches up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
   }
 
   /**
-   * The voter to hand over to: the one with most of the state on disk. A replica without a state could not
-   * lead.
+   * The best target for a leadership transfer: the voter with the most state on disk. A replica without a state could
+   * not lead.
    */
   get successor(): ReplicaId | null {
     let best: ReplicaId | null = null;
@@ -157,7 +157,7 @@ export class Standing {
     return best;
   }
 
-  /** Null: it has not reported yet. */
+  /** Returns null if the replica has not reported yet. */
   isWitness(identity: Identity): boolean | null {
     return this.isSelf(identity) ? false : (this.reports.of(identity)?.witness ?? null);
   }
@@ -174,8 +174,8 @@ export class Standing {
   }
 
   /**
-   * Why this replica is not the member after the loss of its disk; empty: it is. It may be a second process
-   * with the same number, or an old disk beside its successor.
+   * Why this replica cannot be taken for the member after the loss of its disk, or '' if it can. It may be a second
+   * process with the same id, or an old disk running alongside its replacement.
    */
   whyNotReadmitted(member: Member, stranger: Stranger): string {
     if (this.reports.ticksSinceSeen(member) < 2 * this.electionTicks)
@@ -186,10 +186,10 @@ export class Standing {
     return '';
   }
 
-  /** Why it cannot be decided yet whether the stranger is admitted; empty: it can. */
+  /** Why it is too early to decide whether the non-member is readmitted, or '' if it can be decided. */
   whyNotYet({ witness }: Stranger): string {
     if (witness === null) return 'it has not reported yet';
-    // A new leader may not have heard yet from the incarnation that is named.
+    // A new leader may not have heard from the listed incarnation yet.
     if (this.hasJustBegun) return 'the leader was only just elected';
     return '';
   }
@@ -200,26 +200,26 @@ interface Heard {
   report: Report;
   atTick: number;
   /**
-   * The last slot that the leader knew to be chosen when it first heard of this replica; null: this replica
-   * does not lead, or is not established.
+   * The catch-up target: the last slot that the leader knew to be chosen when it first heard of the reporting replica.
+   * Null if we do not lead, or are not established.
    */
   target: Slot | null;
-  /** The report may come from before the replica's last restart. */
+  /** True if the report may predate the replica's last restart. */
   isOld: boolean;
 }
 
 /**
- * The last report of every replica, and when it was last heard of. From this a leader knows which replicas have
- * caught up, which are there, and which incarnations are alive. Everything is kept by incarnation: what a lost
- * disk once held says nothing about the new one.
+ * The last report of every replica, and when each was last seen. From these a leader knows which replicas have caught
+ * up, which are reachable, and which incarnations are alive. Everything is keyed by incarnation, because what a lost
+ * disk once held implies nothing about the new one.
  */
 export class Reports {
   private readonly heard = new Map<Incarnation, Heard>();
-  /** When anybody last heard of an incarnation. */
+  /** The tick at which an incarnation was last seen by any replica. */
   private readonly seen = new Map<Incarnation, number>();
   private nowTick = 0;
 
-  /** @param freshTicks how long a report counts */
+  /** @param freshTicks how long a report stays valid */
   constructor(private readonly freshTicks: number) {}
 
   tick(): void {
@@ -238,15 +238,15 @@ export class Reports {
   }
 
   /**
-   * A new connection began, perhaps after a restart, and the restart may have found that the state is lost.
-   * The replica has to report again how far its disk goes.
+   * Called for a new connection, which may follow a restart that found the state lost. The replica must report again
+   * how far its durable data goes.
    */
   onConnected({ incarnation }: Identity): void {
     const heard = this.heard.get(incarnation);
     if (heard !== undefined) heard.isOld = true;
   }
 
-  /** Notes that this incarnation is alive. */
+  /** Records that this incarnation is alive. */
   sees({ incarnation }: Identity): void {
     this.seen.set(incarnation, this.nowTick);
   }
@@ -263,7 +263,7 @@ export class Reports {
   }
 
   /**
-   * The slot through which the replica's disk holds everything. It does not shrink before a restart. Null: the
+   * The slot through which the replica's disk holds everything. It does not decrease before a restart. Null if the
    * replica has not reported since then.
    */
   durableThrough({ incarnation }: Identity): Slot | null {
@@ -272,14 +272,14 @@ export class Reports {
   }
 
   /**
-   * Called when this replica is an established leader. Replicas that it hears of from now on have to know what it
+   * Called while this replica is an established leader. Replicas that it hears of from now on must catch up to what it
    * knows.
    */
   setTargets(chosenThrough: Slot): void {
     for (const heard of this.heard.values()) heard.target ??= chosenThrough;
   }
 
-  /** The leadership is over. */
+  /** Called when the leadership ends. */
   dropTargets(): void {
     for (const heard of this.heard.values()) heard.target = null;
   }

@@ -1,10 +1,10 @@
-/** The leader's report on the members: which there are, how they do, and what the cluster survives. */
+/** The leader's membership report: the members, their health, and the cluster's fault tolerance. */
 import type { Member, ReplicaId } from '@kvd/paxos';
 import type { MemberReport, MembersReport, PlanStep, WaitingReplica } from '@kvd/protocol';
 import { type Step, toleranceOf } from './changes.js';
 import type { MembershipHost, Standing } from './standing.js';
 
-/** What the leader tells of the latest change and of the members. */
+/** The leader's view of the latest change and of the members. */
 export interface Surveyed {
   readonly isInForce: boolean;
   readonly isDone: boolean;

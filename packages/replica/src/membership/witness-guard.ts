@@ -1,7 +1,7 @@
 /**
- * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). It says through which
- * slot logs may be cut if there is a witness (W1), and when a configuration may be proposed that has, had or
- * gets one (W3). Below it is how a witness refers replicas to the other members.
+ * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). It determines through which slot
+ * logs may be truncated if there is a witness (W1), and when a configuration may be proposed that has, had or gains one
+ * (W3). The functions at the end let a witness refer replicas to the other members.
  */
 import {
   type Chosen,
@@ -16,10 +16,10 @@ import {
 import type { MembershipHost, Standing } from './standing.js';
 import type { Report } from '../wire/peer-codec.js';
 
-/** Election time-outs between two pauses in which nothing else is proposed. */
+/** The number of election timeouts between two pauses of other proposals. */
 const QUIET_EVERY = 20;
 
-/** Why a configuration cannot be proposed now. `passes`: it can be soon. */
+/** Why a configuration cannot be proposed now. `passes` is true if the condition is transient. */
 export interface Hindrance {
   readonly reason: string;
   readonly passes: boolean;
@@ -48,8 +48,8 @@ export class WitnessGuard {
   /**
    * Through this slot, every data voter of every known configuration holds everything durably. (W1)
    *
-   * Configurations that the sender of the number did not know count as alpha below their own slot: no data
-   * voter was added that did not hold that much (W3).
+   * A configuration that the sender of the bound did not know limits it to alpha below that configuration's slot: no
+   * data voter was added that did not hold that much (W3).
    */
   get heldThrough(): Slot {
     let { through } = this.held;
@@ -58,7 +58,7 @@ export class WitnessGuard {
     return Math.max(0, through);
   }
 
-  /** Should nothing else be proposed for a moment, so that all replicas learn what is chosen? (W3) */
+  /** True if other proposals should pause briefly, so that all replicas learn what is chosen. (W3) */
   get wantsQuiet(): boolean {
     return this.quietTicks > 0;
   }
@@ -72,7 +72,7 @@ export class WitnessGuard {
     this.quietTicks = 0;
   }
 
-  /** Computes the bound anew. A data voter that never reported holds everything back. (W1) */
+  /** Recomputes the bound. A data voter that has never reported prevents it from advancing. (W1) */
   update(proposed: Configuration | null): void {
     const configurations = [...this.standing.configurations, ...(proposed ? [proposed] : [])];
     let held = Number.POSITIVE_INFINITY;
@@ -84,7 +84,7 @@ export class WitnessGuard {
   }
 
   /**
-   * Takes a bound from elsewhere. Of two bounds, the one that goes further here counts: what was once durable
+   * Merges in a bound. Of two bounds, the one that reaches further on this replica wins, because what was once durable
    * stays durable.
    */
   hear(said: Said): void {
@@ -96,15 +96,15 @@ export class WitnessGuard {
   }
 
   /**
-   * Why the configuration cannot be proposed now; null: it can.
+   * Why the configuration cannot be proposed now, or null if it can.
    *
-   * Rule: where there is, was or will be a witness, a replica that becomes a data voter must first hold
-   *   durably what may have been cut or skipped. When the first witness comes, that goes for all data voters.
-   *   Those that already are data voters beside a witness bound all cuts anyway. (W1, W3)
-   * Why it is enough to hold `through`: without a witness, nobody cuts within alpha slots of what it knows. A
-   *   replica that does not know this configuration yet therefore cuts below `proposed slot - alpha`, and all
-   *   new data voters hold everything through there. With little in flight, a moment without other proposals
-   *   is enough for that.
+   * Rule: where there is, was or will be a witness, a replica that becomes a data voter must first hold durably what
+   *   may have been truncated or skipped. When the first witness is added, that applies to all data voters. Those that
+   *   already are data voters alongside a witness bound all truncations anyway. (W1, W3)
+   * Why it is enough to hold `through`: without a witness, no replica truncates within alpha slots of what it knows. A
+   * replica that does not know this configuration yet therefore truncates below `proposed slot - alpha`, and all new
+   * data voters hold everything through there. With little in flight, a brief pause of other proposals is enough for
+   * that.
    */
   hindranceOf(next: Configuration): Hindrance | null {
     const { node, standing } = this;
@@ -127,7 +127,7 @@ export class WitnessGuard {
     return { reason, passes };
   }
 
-  /** Is the member a data voter beside a witness, in every configuration that is or will be in force? */
+  /** Is the member a data voter alongside a witness, in every configuration that is or will be in force? */
   private boundsCuts(member: Member): boolean {
     return this.standing.configurations.every(
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',
@@ -135,16 +135,16 @@ export class WitnessGuard {
   }
 }
 
-// A witness refers replicas to the members that have a state (MEMBERSHIP.md, "Removal"). A replica that
-// comes back after many changes may know no member but a witness, and that cannot bring it up to date.
+// A witness refers replicas to the members that have a state (MEMBERSHIP.md, "Removal"). A replica that returns after
+// many changes may know no member other than a witness, which cannot bring it up to date.
 
 /**
- * What a witness answers to a report; null: nothing.
+ * A witness's response to a report, or null if there is none.
  *
- * Rule: the latest configuration, if the reporter lacks it, needs slots that are cut here, and hears no member
- *   that has a state.
- * Why safe: it is on our disk as chosen, so anybody may learn it (S4). Whether the reporter was removed, only
- *   the leader decides.
+ * Rule: send the latest configuration if the reporter lacks it, needs slots that are truncated here, and is not
+ *   connected to any member that has a state.
+ * Why safe: it is on our disk as chosen, so any replica may learn it (S4). Only the leader decides whether the reporter
+ *   was removed.
  */
 export function referralFor(
   { hears, durableThrough }: Report,
@@ -161,7 +161,7 @@ export function referralFor(
   return { type: 'chosen', entries, chosenThrough: node.chosenThrough };
 }
 
-/** The configuration that we are referred to; null: none, or our own log has it. */
+/** The configuration that we are referred to, or null if there is none or our own log has it. */
 export function referralIn(entries: readonly ChosenEntry[], chosenThrough: number): Configuration | null {
   for (const { slot, value } of entries)
     if (slot > chosenThrough && value.type === 'configuration') return value.configuration;

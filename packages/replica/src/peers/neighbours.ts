@@ -1,7 +1,7 @@
 /**
- * The replicas that are connected with us, by number and incarnation, and the addresses where replicas are
- * reached. One number may be connected in several incarnations: a replica came back without its disk before
- * the end of its old connection was noticed, or somebody started a second process.
+ * The connected replicas, by id and incarnation, and the addresses at which replicas are reached. One id may be
+ * connected in several incarnations: a replica returned without its disk before its old connection was seen to close,
+ * or a second process was started.
  */
 import type { Configuration, Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
 import type { ReplicaOptions } from '../api.js';
@@ -9,22 +9,22 @@ import type { PeerPlaces } from '../ports.js';
 
 export interface Neighbour {
   readonly identity: Identity;
-  /** HOST:PORT where the replica says that it listens. */
+  /** The HOST:PORT that the replica advertises. */
   readonly address: string;
-  /** The level of the log that the replica understands. */
+  /** The highest cluster version that the replica supports. */
   readonly level: number;
   links: number;
 }
 
-/** What this start says about addresses. */
+/** The address options given at this start. */
 type Told = Pick<ReplicaOptions, 'address' | 'founding' | 'contacts' | 'elsewhere' | 'dial'>;
 
 export class Neighbours {
   private readonly connected = new Map<Incarnation, Neighbour>();
-  /** The latest configuration that a witness has named. Our own log may not reach it yet. */
+  /** The latest configuration that a witness has referred us to. Our own log may not contain it yet. */
   private referral: Configuration | null = null;
 
-  /** `before`: the latest configuration in the log at the start. */
+  /** `before` is the latest configuration in the log at startup. */
   constructor(
     private readonly self: Identity,
     private readonly told: Told,
@@ -69,7 +69,7 @@ export class Neighbours {
     return neighbour?.identity.replicaId === replicaId ? neighbour : undefined;
   }
 
-  /** Connected replicas that the configuration does not name. */
+  /** Connected replicas that the configuration does not list. */
   strangers(configuration: Configuration | undefined): Neighbour[] {
     const members = configuration?.members ?? [];
     return this.all.filter(
@@ -83,8 +83,8 @@ export class Neighbours {
   }
 
   /**
-   * The address that others should use for a member: the one that it says itself, else the one that this start
-   * was told, until the log has a newer one.
+   * The address that others should use for a member: the one that it advertises, or else the one given at this start,
+   * until the log has a newer one.
    */
   addressOf(member: Member): string {
     const { replicaId, incarnation, address } = member;
@@ -95,7 +95,7 @@ export class Neighbours {
     return (live ?? told ?? member).address;
   }
 
-  /** Returns true if the configuration is later than the one before. */
+  /** Returns true if the configuration is later than the previous referral. */
   onReferral(configuration: Configuration): boolean {
     if (!isLater(configuration, this.referral)) return false;
     this.referral = configuration;
@@ -103,8 +103,8 @@ export class Neighbours {
   }
 
   /**
-   * The replicas to dial, and where each may be: the members, or replicas that may know them, and every replica
-   * that is connected with us, to send answers.
+   * The replicas to dial, with their possible addresses: the members, or replicas that may know them, and every replica
+   * that has connected to us, so that it can be sent responses.
    */
   wanted(configuration: Configuration | undefined): PeerPlaces[] {
     const { founding, contacts = [], elsewhere = [], dial = [] } = this.told;
@@ -116,8 +116,8 @@ export class Neighbours {
     for (const member of [...later, ...(configuration?.members ?? [])])
       add(member.replicaId, this.addressOf(member), member.address);
     if (!configuration) for (const { id, address } of founding ?? []) add(id, address);
-    // A replica that is no member, or was away for long, may hear of the members only from its contacts, for
-    // instance if all of them are new.
+    // A replica that is not a member, or was offline for a long time, may be able to learn the members only from its
+    // contacts, for instance if all members are new.
     const hasLearned =
       configuration !== undefined &&
       isLater(configuration, this.before) &&
@@ -133,7 +133,7 @@ export class Neighbours {
   }
 }
 
-/** Each configuration names the slot of the one before it. */
+/** Each configuration records the slot of its predecessor. */
 function isLater({ replaces }: Configuration, than: Configuration | null | undefined): boolean {
   return !than || replaces > than.replaces;
 }

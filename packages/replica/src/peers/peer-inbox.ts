@@ -1,4 +1,4 @@
-/** Hands each message of a peer to the part of the replica that it is for. */
+/** Dispatches each peer message to the component of the replica that handles it. */
 import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
 import { errorResponse } from '@kvd/protocol';
 import type { Parts } from '../parts.js';
@@ -45,7 +45,7 @@ export class PeerInbox {
     }
   }
 
-  /** A message of the protocol itself. */
+  /** Handles a message of the Paxos protocol itself. */
   private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
     const { steps, keeper, node, membership, notices } = this.replica;
     if (message.type === 'take-over') steps.because(`replica ${from.replicaId} handed over to it`);
@@ -57,8 +57,8 @@ export class PeerInbox {
   }
 
   /**
-   * Where rights are on, only members pass requests on. They say whose token a client has shown, and are believed: a
-   * replica that was removed could ask for anything.
+   * When authentication is enabled, only members may forward requests. They state which token the client presented, and
+   * that is trusted, so a removed replica could otherwise request anything.
    */
   private takeForward(from: Identity, message: MessageOf<'forward' | 'forward-asked'>): void {
     const { traffic, node, ports, requests } = this.replica;
@@ -75,7 +75,7 @@ export class PeerInbox {
     sink.reply(message.forwardId, errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} ${why}`));
   }
 
-  /** The answer waits until we have applied what it speaks of, so we have to learn that those slots are chosen. */
+  /** The response is held until we have applied the slots that it reflects, so we must learn that they are chosen. */
   private takeAnswer(from: Identity, marker: MarkerNumber, answer: MessageOf<'forward-answer'>): void {
     const { forwardId, response, ballot, appliedThrough } = answer;
     const message: Message =

@@ -1,9 +1,9 @@
 /**
- * Encodes and sends messages to other replicas, with the number of our last durable marker (S5). A message to
- * several replicas is encoded once.
+ * Encodes and sends messages to other replicas, with the number of our last durable marker (S5). A message to several
+ * replicas is encoded once.
  *
- * While values are on their way over a slow line, heartbeats overtake them. Otherwise nobody would hear the leader
- * for seconds, and elections would make the line even slower.
+ * While values are in flight on a slow network link, heartbeats overtake them. Otherwise the followers would not hear
+ * from the leader for seconds, and elections would slow the link down even more.
  */
 import type { TokenId } from '@kvd/protocol';
 import type { Envelope, Message, ReplicaId } from '@kvd/paxos';
@@ -12,7 +12,7 @@ import type { ReplySink } from '../api.js';
 import type { LogDriver } from '../log/log-driver.js';
 import type { Transport } from '../ports.js';
 
-/** Says nothing of the sender's disk. */
+/** A marker that asserts nothing about the sender's disk. */
 const NO_MARKER = 0;
 
 export class PeerTraffic {
@@ -22,15 +22,15 @@ export class PeerTraffic {
     private readonly driver: LogDriver,
     private readonly transport: Transport,
     /**
-     * Tells how far this replica is, for an answer to a peer; null: the peer's release does not know such
-     * answers.
+     * Returns this replica's progress, to include in a response to a peer, or null if the peer's release does not
+     * support such responses.
      */
     private readonly standingFor: (
       peer: ReplicaId,
     ) => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'> | null,
   ) {}
 
-  /** @param onUnsent called when a message of this type certainly did not leave */
+  /** @param onUnsent called when a message of this type was definitely not sent */
   transmit(envelopes: readonly Envelope[], onUnsent?: (to: ReplicaId, type: Message['type']) => void): void {
     for (const { to, message } of envelopes) {
       let bytes: Uint8Array | null = null;
@@ -43,26 +43,26 @@ export class PeerTraffic {
   }
 
   /**
-   * Sends a heartbeat past the values that are on their way, besides the one that goes in its place.
+   * Sends a copy of a heartbeat ahead of the values in flight, in addition to the one that is sent in order.
    *
-   * Rule: it tells nothing that depends on earlier messages: neither chosen slots, nor our marker. Why: a
-   * follower would fetch values that are about to arrive. And votes that left before would seem to come from an
-   * older disk than ours, and would not count. (S5)
+   * Rule: the copy carries nothing that depends on earlier messages: neither chosen slots nor our marker.
+   * Why: a follower would fetch values that are about to arrive. And votes sent earlier would seem to come from an
+   *   older disk than ours, and would not count. (S5)
    */
   private tellAhead(to: ReplicaId, message: PeerMessage): void {
     if (message.type !== 'heartbeat' || !this.transport.isLate(to)) return;
     this.transport.sendAhead(to, encodePeerMessage(NO_MARKER, { ...message, chosenThrough: 0 }));
   }
 
-  /** Returns false if the message certainly did not leave. */
+  /** Returns false if the message was definitely not sent. */
   send(to: ReplicaId, message: PeerMessage): boolean {
     this.tellAhead(to, message);
     return this.transport.send(to, encodePeerMessage(this.driver.marker, message));
   }
 
-  /** Sends answers to requests that this replica passed on to us. */
+  /** A sink for the responses to requests that the given replica forwarded to us. */
   forwardSink(to: ReplicaId, token?: TokenId): ReplySink {
-    // There can be any number of tokens, so these sinks are not kept.
+    // There can be any number of tokens, so these sinks are not cached.
     if (token !== undefined)
       return { token, from: to, reply: (id, response) => this.forwardSink(to).reply(id, response) };
     let sink = this.forwardSinks.get(to);

@@ -1,6 +1,6 @@
 /**
- * Carries the token of a request from the client's connection to the log (RIGHTS.md, "How a request says who
- * asks"), and limits how much each token may ask.
+ * Per-token rate limits (token buckets) and backpressure. This file also carries a request's token from the client's
+ * connection into the log (RIGHTS.md, "How a request says who asks").
  */
 import {
   decodeCommand,
@@ -31,7 +31,10 @@ const ENDS_LEASES: BadRequest = {
   message: 'only the leader ends leases that are due',
 };
 
-/** Refuses a client's command that only replicas may send: one that names a token, or ends leases. Null: it does not. */
+/**
+ * Rejects a client's command that only replicas may send: one that names a token, or expires leases. Returns null for
+ * any other request.
+ */
 export function refusalOfCommand(request: Request): BadRequest | null {
   if (request.type !== 'mutate') return null;
   if (splitAsked(request.command).token !== NO_TOKEN) return IS_ASKED;
@@ -42,14 +45,15 @@ function endsLeases(command: Uint8Array): boolean {
   try {
     return peekCommand(command).type === 'expire-leases';
   } catch {
-    // The state machine says what is wrong with it.
+    // The state machine reports what is wrong with the command.
     return false;
   }
 }
 
 /**
- * The command as it goes into the log. Below `TOKENS_LEVEL` rights cannot be on, and tokens are left out.
- * @throws KvdError KVD_TOO_LARGE: there is no room for the token
+ * The command as it is written to the log. Below `TOKENS_LEVEL` authentication cannot be enabled, and the token is
+ * omitted.
+ * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
  */
 export function withToken(command: Uint8Array, token: TokenId, level: number): Uint8Array {
   if (token === NO_TOKEN || level < TOKENS_LEVEL) return command;
@@ -58,7 +62,7 @@ export function withToken(command: Uint8Array, token: TokenId, level: number): U
 
 const STORING: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
 
-/** The operations in both branches of a transaction; of another command, itself. */
+/** The operations in both branches of a transaction, or the command itself if it is not a transaction. */
 export function operationsOf(bytes: Uint8Array): readonly { readonly type: string }[] {
   try {
     const decoded = decodeCommand(bytes);
@@ -66,16 +70,19 @@ export function operationsOf(bytes: Uint8Array): readonly { readonly type: strin
     if ('command' in command) return operationsOf(command.command);
     return command.type === 'txn' ? [...command.success, ...command.failure] : [command];
   } catch {
-    // The state machine says what is wrong with it.
+    // The state machine reports what is wrong with the command.
     return [];
   }
 }
 
-/** Counts the unanswered requests of one token, and counts them among all. */
+/**
+ * The token buckets of one token, for requests and bytes. Also counts its unanswered requests and adds them to the
+ * total.
+ */
 class Share implements Outstanding {
-  /** Requests that may come now. A token that was quiet may ask for a second's worth at once. */
+  /** The number of requests allowed right now. An idle token may burst up to one second's worth. */
   left: number;
-  /** The same for bytes. Below 0 after a command that was larger than what was left. */
+  /** The same for bytes. Negative after a command that was larger than the remaining allowance. */
   leftBytes = 0;
   rateBytes = 0;
   private own = 0;
@@ -96,7 +103,10 @@ class Share implements Outstanding {
     this.own = count;
   }
 
-  /** Counts a command. Returns why it has to wait; null: it need not. One that stores nothing never waits. */
+  /**
+   * Charges a command against the byte rate. Returns why it must wait, or null if it need not. A command that stores
+   * nothing never waits.
+   */
   takeBytes(command: Uint8Array, rateBytes: number): string | null {
     if (rateBytes !== this.rateBytes) this.leftBytes = this.rateBytes = rateBytes;
     if (rateBytes === 0 || !operationsOf(command).some(({ type }) => STORING.has(type))) return null;
@@ -105,7 +115,9 @@ class Share implements Outstanding {
     return null;
   }
 
-  /** Passes time. Returns true if the token is as one that has never asked. */
+  /**
+   * Refills the buckets for the elapsed time. Returns true if the token is now indistinguishable from an unused one.
+   */
   refill(seconds: number): boolean {
     this.left = Math.min(this.rate, this.left + this.rate * seconds);
     this.leftBytes = Math.min(this.rateBytes, this.leftBytes + this.rateBytes * seconds);
@@ -114,10 +126,11 @@ class Share implements Outstanding {
 }
 
 /**
- * Bounds what a token may ask of a replica. A token with a rate N may ask N times a second, and have N requests
- * unanswered. Any other token may have so many unanswered requests that there is room for tokens with few.
+ * The rate limiter: bounds the load that a token may put on a replica. A token with a rate N may send N requests per
+ * second, and have N requests unanswered. Any other token may have as many unanswered requests as still leave capacity
+ * for tokens that have few.
  *
- * What is passed on counts at the leader, too, so its limit holds for everything that only a leader answers.
+ * Forwarded requests also count at the leader, so its limit applies to everything that only a leader serves.
  */
 export class TokenLimits {
   private readonly shares = new Map<TokenId, Share>();
@@ -128,7 +141,10 @@ export class TokenLimits {
     private readonly tickMs: number,
   ) {}
 
-  /** Returns where to count a request of the token, or why it has to wait. `max`: of all unanswered requests. */
+  /**
+   * Admits a request. Returns the counter to count it in, or the reason why it must wait. `max` is the limit for all
+   * unanswered requests together.
+   */
   take(token: TokenId, request: Request, max: number): Outstanding | string {
     const rate = token === NO_TOKEN ? 0 : this.rights().rateOf(token);
     const share = this.shareOf(token, rate);
@@ -140,7 +156,7 @@ export class TokenLimits {
     return share.takeBytes(request.command, this.rights().rateBytesOf(token)) ?? share;
   }
 
-  /** Counts a question. Returns why the token has to wait; null: it need not. */
+  /** Charges one request against the token's rate. Returns why the token must wait, or null if it need not. */
   takeTurn(token: TokenId): string | null {
     const rate = token === NO_TOKEN ? 0 : this.rights().rateOf(token);
     if (rate === 0) return null;

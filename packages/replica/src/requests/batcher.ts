@@ -1,6 +1,6 @@
 /**
- * Gathers mutations while a write is under way, proposes them as one batch, and answers each with its result
- * when the slot is applied. A batch is proposed in one slot only, and counts if it is chosen there.
+ * Write batching: collects mutations while a write is in flight, proposes them as one batch, and responds to each with
+ * its result when the slot is applied. A batch is proposed in only one slot, and takes effect if it is chosen there.
  */
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
 import { type CommandResult, hasRoomFor, Holdings, type TokenId } from '@kvd/protocol';
@@ -12,9 +12,9 @@ import { TurnQueue } from './turns.js';
 
 interface Proposed {
   readonly ballot: LeaderBallot;
-  /** The requests in the order of the commands; null: the request was given back, to be sent again. */
+  /** The requests in the order of the commands; null for a request that was handed back to be retried. */
   readonly requests: (Pending | null)[];
-  /** Was the value proposed in the present leadership? Then it will be chosen soon. */
+  /** True if the value was proposed during the current leadership, so it will be chosen soon. */
   isUnderWay: boolean;
   readonly atMs: number;
 }
@@ -22,14 +22,14 @@ interface Proposed {
 export interface BatcherLimits {
   readonly batchBytes: number;
   readonly batchCommands: number;
-  /** Bytes of commands that may wait to be proposed. */
+  /** The maximum bytes of commands that may be queued for proposal. */
   readonly queueBytesMax: number;
 }
 
 export class Batcher {
   private readonly queue = new TurnQueue<Pending>();
   private queuedBytes = 0;
-  /** By token. */
+  /** The queued bytes by token. */
   private readonly bytesOf = new Holdings();
   private readonly proposed = new Map<Slot, Proposed>();
   /** Commands that were proposed in this leadership and are not applied yet. */
@@ -45,7 +45,7 @@ export class Batcher {
     return this.queue.size;
   }
 
-  /** Does a command wait whose token has room in its share? */
+  /** True if a command is queued whose token is within its fair share. */
   get hasNext(): boolean {
     return this.queue.size > 0 && (!this.shares.areOn || this.queue.passOver(this.shares.hasRoom));
   }
@@ -54,15 +54,15 @@ export class Batcher {
     return hasRoomFor(this.bytesOf.of(token), this.queuedBytes, this.limits.queueBytesMax);
   }
 
-  /** True if a full batch waits. It gets a slot even while the disk is busy. */
+  /** True if a full batch is queued. It gets a slot even while the disk is busy. */
   get isFull(): boolean {
     return this.waiting >= this.limits.batchCommands || this.queuedBytes >= this.limits.batchBytes;
   }
 
   /**
-   * True if the waiting commands are worth a slot while others are under way: there are at least as many as in
-   * those. A slot costs as much as about twenty commands, so commands that come one by one wait for more, or for
-   * the end of a slot.
+   * True if the queued commands are worth a slot while others are in flight: there are at least as many as in flight. A
+   * slot costs about as much as twenty commands, so commands that arrive one by one wait for more, or for a slot to
+   * complete.
    */
   get isWorthASlot(): boolean {
     return this.waiting >= this.underWay;
@@ -78,9 +78,7 @@ export class Batcher {
     this.bytesOf.add(token, bytes);
   }
 
-  /**
-   * The next batch, to be proposed at `ballot`; null: everything that waited has been answered meanwhile.
-   */
+  /** The next batch, to be proposed at `ballot`, or null if all queued requests have been answered in the meantime. */
   take(
     ballot: LeaderBallot,
     stateMs: number,
@@ -108,8 +106,7 @@ export class Batcher {
   }
 
   /**
-   * Returns the requests that an earlier leadership of ours proposed in the slot. They are not chosen there
-   * any more.
+   * Returns the requests that an earlier leadership of ours proposed in this slot. They can no longer be chosen there.
    */
   onProposed(slot: Slot, ballot: LeaderBallot, requests: Pending[]): readonly Pending[] {
     const earlier = this.proposed.get(slot);
@@ -121,8 +118,8 @@ export class Batcher {
   }
 
   /**
-   * Answers the requests that were proposed in the slot. Returns them instead if another value was chosen, or
-   * if our batch did nothing because our leadership was overtaken.
+   * Responds to the requests that were proposed in the slot. Returns them instead if another value was chosen, or if
+   * our batch had no effect because our leadership was superseded.
    */
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): readonly Pending[] {
     const proposed = this.proposed.get(entry.slot);
@@ -137,7 +134,7 @@ export class Batcher {
     return [];
   }
 
-  /** Called when slots through this one came with a snapshot. The outcome of our batches there is not known. */
+  /** Called when a snapshot has covered the slots through this one. The outcome of our batches in them is unknown. */
   takeSkipped(slot: Slot): Pending[] {
     const skipped: Pending[] = [];
     for (const [at, proposed] of this.proposed) {
@@ -150,11 +147,11 @@ export class Batcher {
   }
 
   /**
-   * Called when the leadership is over. Returns the requests that may go elsewhere: those that never entered a
-   * slot, and those that may be sent twice.
+   * Called when the leadership ends. Returns the requests that may be retried elsewhere: those that never entered a
+   * slot, and those that are safe to send twice.
    *
-   * A batch that entered a slot may be lost, and the slot may stay empty for as long as nobody proposes
-   * anything. Only requests that must not be sent twice wait for it.
+   * A batch that entered a slot may be lost, and the slot may stay empty for as long as nothing is proposed. Only
+   * requests that must not be sent twice keep waiting for it.
    */
   giveBack(): Pending[] {
     const taken: Pending[] = [];

@@ -1,30 +1,32 @@
 /**
- * Keeps one token from taking the time that everybody has to wait for, and tells who asks this replica most.
+ * The fair scheduler: keeps one token from monopolizing the time that all requests wait for, and reports which tokens
+ * put the most load on this replica.
  *
- * Rule: while several tokens ask, each has only a share of work under way in slots, and rests after a slot that it has made
- *   slow. The rest of its commands wait in the batcher, where others pass them. Of its reads, a share is answered in each
- *   turn of the event loop. A token that is alone has no such bounds.
+ * Rule: while several tokens are active, each may have only a share of work in flight in slots, and is paused after a
+ *   slot that it has slowed down. The rest of its commands wait in the batcher, where other tokens' commands overtake
+ *   them. A share of its reads is served in each turn of the event loop. A token that is the only active one has no
+ *   such limits.
  * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order. A read that
- *   is answered later sees a newer state.
+ *   is served later sees a newer state.
  */
 import { Holdings, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
 import type { TokenUse } from '../api.js';
 import { operationsOf } from './asking.js';
 import type { Pending } from './pending.js';
 
-/** Work is counted in bytes, and a request or an operation of a transaction costs this much besides its own. */
+/** Work is measured in bytes. Each request, and each operation of a transaction, costs this much on top of its size. */
 const COMMAND_COST = 128;
-/** About 200 small puts, or one large command: some milliseconds of work. */
+/** About 200 small puts, or one large command: a few milliseconds of work. */
 const SHARE = 32 * 1024;
 /** A byte that is read costs less than one that all replicas write. */
 const READ_SHARE = 4 * SHARE;
 /** Shorter commands have few operations, and are not decoded to count them. */
 const FEW_OPERATIONS_BYTES = 512;
-/** A token that has asked is expected again for this long. */
+/** A token counts as active for this long after a request. */
 const COMPANY_MS = 10_000;
-/** A slot is slow if it takes this much longer than the quickest. */
+/** A slot is slow if it takes this much longer than the fastest one. */
 const SLOW_MS = 20;
-/** A token rests this many times as long as its slot was late, if another one has asked within WINDOW_MS. */
+/** A token is paused for this multiple of its slot's delay, if another token has sent a request within WINDOW_MS. */
 const REST_FACTOR = 2;
 const REST_MS_MAX = 1_000;
 const WINDOW_MS = 2_000;
@@ -39,26 +41,29 @@ interface Used {
 export class FairShares {
   private nowMs = 0;
   private last = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
-  /** When a token last asked soon after another one. */
+  /** The last time at which a token sent a request soon after another token. */
   private companyMs = Number.NEGATIVE_INFINITY;
   private readonly costs = new Map<Pending, number>();
   private readonly underWay = new Holdings();
   private readonly restingUntilMs = new Map<TokenId, number>();
-  /** What was read in this turn of the event loop. */
+  /** The cost of the reads served in this turn of the event loop, by token. */
   private read = new Holdings();
-  /** The shortest time that a slot took. Between far sites most work under way is on the line, and holds nobody up. */
+  /**
+   * The lowest latency of any slot. Between distant sites most in-flight work is on the network, and delays no other
+   * request.
+   */
   private quickestMs = Number.POSITIVE_INFINITY;
   private using = new Map<TokenId, Used>();
   private used = new Map<TokenId, Used>();
   private windowEndMs = WINDOW_MS;
 
-  /** @param exactMs a clock that is finer than ticks */
+  /** @param exactMs a clock with a finer resolution than ticks */
   constructor(
     private readonly tickMs: number,
     readonly exactMs: () => number = () => 0,
   ) {}
 
-  /** Do several tokens ask? */
+  /** True while several tokens are active, so that fair scheduling applies. */
   get areOn(): boolean {
     return this.nowMs < this.companyMs + COMPANY_MS;
   }
@@ -73,7 +78,7 @@ export class FairShares {
     this.using = new Map();
   }
 
-  /** A request has come, from a client or another replica. */
+  /** Records a request from a client or another replica. */
   onRequest({ token, request }: Pending): void {
     if (token === NO_TOKEN || token === OWN_TOKEN) return;
     if (token !== this.last.token && this.nowMs < this.last.atMs + COMPANY_MS) this.companyMs = this.nowMs;
@@ -84,17 +89,17 @@ export class FairShares {
     if (request.type === 'mutate') used.bytes += request.command.length;
   }
 
-  /** May a command of the token that waits be proposed now? */
+  /** May a queued command of this token be proposed now? */
   readonly hasRoom = (token: TokenId): boolean => {
     const shares = Number.isFinite(this.quickestMs) ? 1 + Math.floor(this.quickestMs / SLOW_MS) : 1;
     const hasRoom = this.underWay.of(token) < SHARE * shares && !this.restingUntilMs.has(token);
     return !this.areOn || hasRoom || this.holdBack(token);
   };
 
-  /** May a read of the token be answered in this turn? */
+  /** May a read of this token be served in this turn of the event loop? */
   readonly mayRead = (token: TokenId): boolean => this.read.of(token) < READ_SHARE || this.holdBack(token);
 
-  /** A read was answered with about so many bytes. */
+  /** Records a read whose response had about this many bytes. */
   onRead(token: TokenId, bytes: number): void {
     if (!this.areOn || token === NO_TOKEN || token === OWN_TOKEN) return;
     this.read.add(token, COMMAND_COST + bytes);
@@ -119,9 +124,9 @@ export class FairShares {
   }
 
   /**
-   * The commands of a slot are no longer under way.
-   * @param waiting the bytes that tokens have in the batcher
-   * @param proposedMs by exactMs, if the slot was chosen and applied
+   * Called when the commands of a slot are no longer in flight.
+   * @param waiting the bytes that each token has queued in the batcher
+   * @param proposedMs the time of the proposal by exactMs, if the slot was chosen and applied
    */
   onEnded(requests: readonly (Pending | null)[], waiting: Holdings, proposedMs?: number): void {
     const tookMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
@@ -132,7 +137,7 @@ export class FairShares {
     for (const pending of requests) {
       if (pending === null) continue;
       const cost = this.costs.get(pending) ?? 0;
-      // Smaller commands are bounded well enough by the share, and a lone large one is no flood.
+      // Smaller commands are bounded well enough by the share, and a single large one is not a flood.
       if (cost === SHARE && lateMs > SLOW_MS && waiting.of(pending.token) >= FEW_OPERATIONS_BYTES)
         this.restingUntilMs.set(pending.token, untilMs);
       this.underWay.add(pending.token, -cost);
@@ -140,7 +145,7 @@ export class FairShares {
     }
   }
 
-  /** The tokens that cost most, the first first. Those without a name are left out. */
+  /** The tokens with the highest cost, in descending order. Tokens without a name are omitted. */
   busiest(nameOf: (token: TokenId) => string): TokenUse[] {
     const costOf = ({ requests, bytes }: Used): number => requests * COMMAND_COST + bytes;
     const perSecond = (count: number): number => Math.ceil((count * 1_000) / WINDOW_MS);

@@ -1,8 +1,10 @@
 /**
- * Requests on their way to the leader. Each waits here for its answer, or until it may have got lost.
+ * Request forwarding to the leader. Each forwarded request is tracked here until its response arrives or it may have
+ * been lost.
  *
- * A request that must not be sent twice waits for its answer until its time is over. Below are the other two
- * stations of such a request: the leader takes it once, and its answer waits for this replica's state.
+ * A request that must not be sent twice waits for its response until it times out. The other two classes in this file
+ * cover the later stages of a forwarded request: the leader deduplicates it, and its response is deferred until this
+ * replica's state has caught up.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import {
@@ -21,18 +23,18 @@ import type { Pending } from './pending.js';
 import { TurnQueue } from './turns.js';
 import type { Ground } from '../ground.js';
 
-/** The leader gets this many election time-outs to answer before a request is sent again. */
+/** The leader gets this many election timeouts to respond before a request is retransmitted. */
 const RESEND_ELECTIONS = 4;
 /**
- * All tokens share the connection to the leader. While several ask, each has about this many bytes on it: its requests,
- * and for each read an answer like its last one.
+ * All tokens share the connection to the leader. While several are active, each may have about this many bytes on it,
+ * counting its requests and, for each read, a response the size of its last one.
  */
 const LINE_SHARE = 1.5 * 1024 * 1024;
 
 interface Sent {
   readonly pending: Pending;
   readonly to: ReplicaId;
-  /** What it counts on the line. */
+  /** The bytes that it is charged on the connection. */
   bytes: number;
 }
 
@@ -40,15 +42,15 @@ export class Forwards {
   private readonly sent = new Map<number, Sent>();
   private readonly onLine = new Holdings();
   private readonly answerBytes = new Map<TokenId, number>();
-  /** Requests whose token has had no room on the line. */
+  /** Requests whose token had used up its share of the connection. */
   private readonly waiting = new TurnQueue<Pending>();
   private readonly resendTicks: number;
 
   constructor(
     private readonly replica: Ground,
     /**
-     * Begins with a random number. The leader may still answer a request of our last life over the present
-     * connection, and that must not be taken for an answer to a new one.
+     * Starts at a random number. The leader may still respond over the current connection to a request from before our
+     * restart, and that must not be mistaken for the response to a new one.
      */
     public nextId: number,
     private readonly shares: Pick<FairShares, 'areOn'>,
@@ -56,14 +58,17 @@ export class Forwards {
     this.resendTicks = replica.ticks(replica.options.electionTimeoutMs) * RESEND_ELECTIONS;
   }
 
-  /** Keeps the request for takeNext(), if its token has no room on the line. Returns false if it may go now. */
+  /**
+   * Queues the request for takeNext() if its token has used up its share of the connection. Returns false if it may be
+   * sent now.
+   */
   holdsBack(pending: Pending): boolean {
     if (mayLastLong(pending.request) || this.hasRoom(pending.token)) return false;
     this.waiting.add(pending.token, pending);
     return true;
   }
 
-  /** A request that was held back, and has room now. */
+  /** A request that was held back and may be sent now. */
   takeNext(): Pending | undefined {
     return this.waiting.passOver(this.hasRoom) ? this.waiting.take() : undefined;
   }
@@ -78,8 +83,8 @@ export class Forwards {
   }
 
   /**
-   * Passes the request on, as `attempt` says it.
-   * @returns false if the request certainly did not leave
+   * Forwards the request, in the form given by `attempt`.
+   * @returns false if the request was definitely not sent
    */
   send(pending: Pending, to: ReplicaId, attempt: Request, nowTick: number): boolean {
     const forwardId = this.nextId++;
@@ -95,7 +100,7 @@ export class Forwards {
     return true;
   }
 
-  /** A replica that does not know tokens gets none. Rights cannot be on then. */
+  /** The token is not sent to a replica that does not support tokens. Authentication cannot be enabled in that case. */
   private transmit(to: ReplicaId, forwardId: number, request: Request, { token }: Pending): boolean {
     const { traffic, levels, neighbours } = this.replica;
     if (token === NO_TOKEN || neighbours.of(to).some(({ level }) => level < TOKENS_LEVEL))
@@ -104,7 +109,7 @@ export class Forwards {
     return traffic.send(to, { type: 'forward-asked', forwardId, token: sentToken, request });
   }
 
-  /** The request that an answer is for; null: nobody waits for it. */
+  /** The request that a response belongs to, or null if none is waiting for it. */
   take(from: ReplicaId, forwardId: number, response: Response): Pending | null {
     const forward = this.sent.get(forwardId);
     if (forward?.to !== from) return null;
@@ -116,7 +121,7 @@ export class Forwards {
     return pending;
   }
 
-  /** The requests that the replica will perhaps never answer, to be sent again. */
+  /** The requests that the given replica may never answer, to be retried. */
   takeLost(to: ReplicaId): Pending[] {
     const lost: Pending[] = [];
     for (const forward of this.sent.values()) {
@@ -127,11 +132,11 @@ export class Forwards {
     return lost;
   }
 
-  /** Has the leader had the request for too long? Then it is to be sent again. */
+  /** True if the leader has not responded in time, so that the request is to be retried. */
   takeLate(pending: Pending, nowTick: number): boolean {
     if (pending.forwardId === 0 || !pending.retrySafe) return false;
-    // Over a slow line the request may still be on its way, so each attempt gets twice the time of the one
-    // before.
+    // On a slow network link the request may still be in flight, so each attempt gets twice as long as the previous
+    // one.
     if (nowTick - pending.sentTick < this.resendTicks * 2 ** pending.lateTimes) return false;
     pending.lateTimes += 1;
     this.lose(pending);
@@ -162,32 +167,30 @@ export class Forwards {
   }
 }
 
-/** The leader may keep these for a long time, while nothing of them is on the line. */
+/** The leader may hold these requests for a long time, during which they put no load on the connection. */
 const mayLastLong = ({ type }: Request): boolean => type === 'jobs' || type === 'members';
 
-/** A replica numbers its forwards one by one, so a repeated one is among the last of them. */
+/** A replica numbers its forwards consecutively, so a duplicate is among the most recent ones. */
 const REMEMBERED = 1024;
 
 /**
- * Remembers which requests of other replicas were taken, so that each is taken once.
+ * Deduplicates requests forwarded by other replicas, so that each is processed once.
  *
- * Rule: a second delivery of the same frame is dropped, without an answer.
- * Why: an attempt may have one answer only. The first delivery may be in a slot already when the second is
- *   refused, because leadership or the state was lost in between. Then "nothing was done" would be said of a
- *   command that may yet be chosen. (PROTOCOL, "Exactly once")
+ * Rule: a second delivery of the same frame is dropped without a response.
+ * Why: an attempt may have only one response. The first delivery may already be in a slot when the second is rejected,
+ *   because leadership or the state was lost in between. Then "nothing was done" would be reported for a command that
+ *   may yet be chosen. (PROTOCOL, "Exactly once")
  *
- * Connections of kvd do not repeat frames, but safety must not depend on that.
+ * kvd's connections do not duplicate frames, but safety must not depend on that.
  */
 export class ForwardsTaken {
   /**
-   * For each peer, the last number taken at each place, which is the number modulo REMEMBERED. 0 is no
-   * number.
+   * For each peer, a ring buffer of the most recent forward ids, indexed by the id modulo the buffer's size. 0 marks an
+   * empty entry.
    */
   private readonly byPeer = new Map<ReplicaId, Float64Array>();
 
-  /**
-   * Returns false if this request was taken before. After a restart, a peer begins with another random number.
-   */
+  /** Returns false if this request was seen before. After a restart, a peer starts from another random number. */
   take(from: ReplicaId, forwardId: number): boolean {
     let taken = this.byPeer.get(from);
     if (taken === undefined) {
@@ -203,35 +206,35 @@ export class ForwardsTaken {
 
 interface ToldAnswer {
   readonly pending: Pending;
-  /** The leader had applied this slot when it answered. */
+  /** The leader had applied this slot when it responded. */
   readonly slot: Slot;
 }
 
 /**
- * Answers of the leader to requests that this replica passed on. Each waits here until this replica has applied
- * the slots that it depends on.
+ * The leader's responses to requests that this replica forwarded. Each is deferred until this replica has applied the
+ * slots that it depends on.
  *
- * Rule: what a replica tells a client is never newer than its own state.
- * Why it matters: the client may read here next, without asking the leader, or watch from now on. It would miss its own
- *   change, or be told of it as if it were new.
+ * Rule: a replica's response to a client is never newer than the replica's own state.
+ * Why it matters: the client may next do a stale read here, or start a watch from the current revision. It would miss
+ *   its own change, or be notified of it as if it were new.
  *
- * A request whose time ends first is answered with what is known by then. A replica that is far behind, because it joins
- * or was away, holds nobody up: it answers at once.
+ * A request that times out first gets the response that is known by then. A replica that is far behind, because it is
+ * joining or was offline, delays nothing: it responds immediately.
  */
 export class ToldAnswers {
-  /** The answers that wait, by slot, ascending. */
+  /** The deferred responses, in ascending order of slot. */
   private waiting: ToldAnswer[] = [];
 
-  /** @param isApplied false: a read of this replica's state would not show the slot, and will soon */
+  /** @param isApplied returns false if a read of this replica's state would not reflect the slot yet, but soon will */
   constructor(readonly isApplied: (slot: Slot) => boolean) {}
 
-  /** The request knows its answer, and gives it once the slot is applied. */
+  /** Sends the response stored in the request once the slot is applied. */
   add(pending: Pending, slot: Slot): void {
     if (this.isApplied(slot)) {
       pending.tellKnown();
       return;
     }
-    // Nearly always at the end: only a new leader may be behind the one before.
+    // Almost always appends: only a new leader may be behind its predecessor.
     const before = this.waiting.findLastIndex((each) => each.slot <= slot);
     this.waiting.splice(before + 1, 0, { pending, slot });
   }
@@ -245,7 +248,7 @@ export class ToldAnswers {
       pending.tellKnown();
   }
 
-  /** Forgets the requests that have been answered since, or that nobody waits for. */
+  /** Drops the requests that have since been answered or abandoned. */
   sweep(): void {
     if (this.waiting.some(({ pending }) => pending.answered))
       this.waiting = this.waiting.filter(({ pending }) => !pending.answered);

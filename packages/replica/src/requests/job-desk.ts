@@ -1,9 +1,12 @@
-/** Requests for jobs that wait until there are some: a worker waits for work, others for the end of a job. */
+/**
+ * Long polling for jobs: holds requests until there is a result. Workers wait for jobs, and other clients wait for a
+ * job to finish.
+ */
 import type { JobsPage, JobsRequest } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
 import type { Pending } from './pending.js';
 
-/** Names what the request waits for. */
+/** The key that identifies what the request waits for. */
 export function waitsFor({ queue, of, name }: Pick<JobsRequest, 'queue' | 'of' | 'name'>): string {
   return `${queue}/${of}/${name}`;
 }
@@ -13,11 +16,11 @@ export class JobDesk {
 
   constructor(
     private readonly state: Pick<StateMachine, 'jobs' | 'takeJobNews' | 'revision'>,
-    /** Judges the request again, and calls ask(). */
+    /** Authorizes the request again, and calls ask(). */
     private readonly serve: (pending: Pending) => void,
   ) {}
 
-  /** Answers the request, now or later. When its time is over, it gets an empty page. */
+  /** Responds to the request, now or later. If it times out, it gets an empty page. */
   ask(pending: Pending, request: JobsRequest): void {
     const page = this.state.jobs(request);
     if (page !== null) return pending.reply(page);
@@ -37,7 +40,7 @@ export class JobDesk {
     }
   }
 
-  /** Forgets requests that were answered. To be called now and then. */
+  /** Drops requests that were answered. Must be called periodically. */
   sweep(): void {
     if (this.waiting.size === 0) return;
     for (const [name, waiting] of this.waiting) {

@@ -1,17 +1,17 @@
-/** What a replica asks the cluster by itself. */
+/** Internal requests, which a replica sends to the cluster on its own behalf. */
 import { NO_TOKEN, OWN_TOKEN, type Response } from '@kvd/protocol';
 import type { Now } from '../watches/watch-starts.js';
 import type { Pending } from './pending.js';
 import type { Ground } from '../ground.js';
 import type { RequestServer } from './request-server.js';
 
-/** Time limit of the commands that a leader proposes by itself. */
+/** The timeout of the commands that a leader proposes on its own behalf. */
 const COMMAND_MS = 2_000;
 
 export class OwnRequests {
   constructor(private readonly replica: Ground & { readonly requests: RequestServer }) {}
 
-  /** Proposes a command of the leader's own. `done` is called when it was carried out or its time is up. */
+  /** Proposes an internal command on the leader. `done` is called when it has been executed or has timed out. */
   readonly propose = (command: Uint8Array, done: (response: Response) => void): void => {
     this.mutate(command, done, true);
   };
@@ -29,8 +29,8 @@ export class OwnRequests {
   }
 
   /**
-   * Asks the leader which revision the cluster has now. A leader of an older release is not asked: then "now" is what
-   * this replica knows.
+   * Requests the cluster's current revision from the leader. A leader of an older release is not asked; "now" is then
+   * the revision that this replica knows.
    */
   askNow(timeoutMs: number, answer: (now: Now) => void): void {
     const { node, levels, requests } = this.replica;

@@ -1,10 +1,10 @@
 /**
- * A request that is not answered yet, and what may be said at its end.
+ * A pending request, and the rule for which outcome may be reported when it ends.
  *
- * Rule: "nothing was done" is said only if no attempt ever entered a slot or was lost on the way. Otherwise
- *   the outcome of a mutation is unknown, whatever later attempts say. (PROTOCOL, "Exactly once")
+ * Rule: "nothing was done" is reported only if no attempt ever entered a slot or was lost in transit. Otherwise the
+ *   outcome of a mutation is unknown, whatever later attempts report. (PROTOCOL, "Exactly once")
  *
- * The rule is decided here and nowhere else in a replica. The caller gives the error of its own attempt.
+ * This rule is applied here and nowhere else in a replica. The caller supplies the error of its own attempt.
  */
 import {
   type ErrorCode,
@@ -30,7 +30,7 @@ export interface Outstanding {
   count: number;
 }
 
-/** The time, as requests are judged by it. */
+/** The current time, as used for request deadlines. */
 export interface RequestTime {
   readonly nowTick: number;
   readonly tickMs: number;
@@ -38,35 +38,35 @@ export interface RequestTime {
 }
 
 /**
- * A request that may have been done is repeated for at most this long. Later the cluster may have forgotten
- * its Idempotency-Key, and would do it twice.
+ * A request that may have been executed is retried for at most this long. After that the cluster may have forgotten its
+ * Idempotency-Key, and would execute it twice.
  */
 const REPEAT_MS_MAX = IDEMPOTENCY_TTL_MS / 2;
 
 export class Pending {
   /** True if an attempt had an effect, may have had one, or may yet have one. */
   entered = false;
-  /** True if an attempt before the present one had an effect, or may have. */
+  /** True if an earlier attempt had an effect, or may have had one. */
   private earlierEntered = false;
   answered = false;
-  /** The leader's answer, until this replica has applied the slots that it depends on. */
+  /** The leader's response, held until this replica has applied the slots that it depends on. */
   private known: Response | null = null;
-  /** What has to happen before the request can be done; empty: nothing that is known. */
+  /** What the request is waiting for, or '' if nothing is known. */
   waitsFor = '';
-  /** The number under which the request is on its way to the leader; 0: it is not. */
+  /** The id under which the request is in flight to the leader, or 0 if it is not. */
   forwardId = 0;
   sentTick = 0;
-  /** The command as it goes into the log, with the token; null: as in the request. */
+  /** The command as it is written to the log, including the token; null if it is the same as in the request. */
   logged: Uint8Array | null = null;
-  /** How many times the leader did not answer in time. */
+  /** How many times the leader did not respond in time. */
   lateTimes = 0;
-  /** When a mutation arrived, as exactly as the recorder knows it. 0: there is no recorder. */
+  /** The arrival time of a mutation, by the recorder's clock; 0 if there is no recorder. */
   arrivedMs = 0;
-  /** Called when the request ends; null: nobody waits for it any more. */
+  /** Called when the request ends, with null if it was abandoned. */
   whenOver: ((response: Response | null) => void) | null = null;
-  /** How often the request was passed on to a leader, or taken by this one. */
+  /** How many times the request was forwarded to a leader, or handled by this replica as the leader. */
   attempts = 0;
-  /** Set when somebody watches the request. */
+  /** Set if the request's steps are being recorded. */
   watched: WatchedRequest | null = null;
 
   constructor(
@@ -74,10 +74,10 @@ export class Pending {
     readonly requestId: number,
     readonly request: Request,
     readonly deadlineTick: number,
-    /** Did the request come from another replica? Then it is not passed on again. */
+    /** True if the request came from another replica. It is then not forwarded again. */
     readonly forwarded: boolean,
     private readonly outstanding: Outstanding,
-    /** When it arrived, by the wall clock, which goes on while a process is suspended. NaN: that is not known. */
+    /** The arrival time by the wall clock, which keeps running while a process is suspended. NaN if unknown. */
     readonly bornMs: number,
   ) {
     outstanding.count += 1;
@@ -87,18 +87,18 @@ export class Pending {
     return this.sink.token ?? NO_TOKEN;
   }
 
-  /** May the request be sent again after an attempt whose end is not known? */
+  /** May the request be sent again after an attempt with an unknown outcome? */
   get retrySafe(): boolean {
     const { request } = this;
     if (request.type === 'mutate') return isRetrySafe(request.command);
-    // The next leader would hand over once more.
+    // The next leader would transfer leadership again.
     return !(this.changes && request.type === 'members' && request.change?.type === 'move-leader');
   }
 
   /** True if an Idempotency-Key protects the request. The cluster forgets keys after a while. */
   get isKeyed(): boolean {
     const { request } = this;
-    // Bytes that are no command are not held back. The state machine answers them with an error.
+    // Bytes that are not a valid command are not held back. The state machine responds to them with an error.
     return (
       request.type === 'mutate' &&
       isRetrySafe(request.command) &&
@@ -106,18 +106,18 @@ export class Pending {
     );
   }
 
-  /** May an attempt before the present one have had an effect? */
+  /** May an earlier attempt have had an effect? */
   get isRepeated(): boolean {
     return this.earlierEntered;
   }
 
-  /** Another attempt follows the present one. */
+  /** Records that another attempt follows the current one. */
   repeat(): void {
     this.earlierEntered ||= this.entered && this.changes;
   }
 
   /**
-   * Is the time of the request over by the wall clock? A request that was suspended with the process is not sent
+   * True if the request has timed out by the wall clock. A request that was suspended with the process is not sent
    * after that.
    */
   isTooLate(time: RequestTime): boolean {
@@ -125,14 +125,14 @@ export class Pending {
     return time.wallMs - this.bornMs > timeoutOf(this.request);
   }
 
-  /** What the leader is asked. A repeated request must not wait there for longer than it may be repeated. */
+  /** The request to send to the leader. A retried request must not wait there for longer than it may be retried. */
   attempt(time: RequestTime): Request {
     const { request } = this;
     if (!this.isRepeated) return request;
     return { ...request, timeoutMs: Math.max(1, Math.ceil(this.repeatMsLeft(time))) };
   }
 
-  /** Time for which the request may still be repeated, by ticks and by the wall clock. */
+  /** The time for which the request may still be retried, by both ticks and the wall clock. */
   private repeatMsLeft({ nowTick, tickMs, wallMs }: RequestTime): number {
     const leftMs = (this.deadlineTick - nowTick) * tickMs;
     const timeoutMs = timeoutOf(this.request);
@@ -146,21 +146,21 @@ export class Pending {
   }
 
   /**
-   * Answers with the result of the last attempt. An error of the state machine is about that attempt only,
-   * unless the state machine keeps it.
+   * Responds with the result of the last attempt. An error from the state machine applies to that attempt only, unless
+   * the state machine stores it.
    */
   reply(response: Response): void {
     this.end(this.answerOf(response));
   }
 
-  /** Answers with an error that does not come from the state machine. */
+  /** Responds with an error that does not come from the state machine. */
   fail(code: ErrorCode, message: string): void {
     this.end(this.known ?? this.errorOf(code, message));
   }
 
   /**
-   * Keeps the leader's answer until tellKnown() passes it on. If the time of the request ends before, it ends
-   * with this answer, too.
+   * Holds the leader's response until tellKnown() sends it. If the request times out first, it also ends with this
+   * response.
    */
   know(response: Response): void {
     this.known =
@@ -184,7 +184,7 @@ export class Pending {
       : errorResponse(code, message);
   }
 
-  /** The time of the request is over. */
+  /** Ends the request because it has timed out. */
   expire(): void {
     if (this.known !== null) this.end(this.known);
     else if (!this.changes) this.fail('KVD_TIMEOUT', 'no quorum answered the read in time');
@@ -196,7 +196,7 @@ export class Pending {
       );
   }
 
-  /** Called when nobody waits for the answer any more. */
+  /** Called when the caller has abandoned the request. */
   forget(): void {
     if (!this.answered) this.over(null);
   }
@@ -224,7 +224,7 @@ function timeoutOf({ timeoutMs }: Request): number {
   return Math.min(timeoutMs, TIMEOUT_MS_MAX);
 }
 
-/** The tick at which a request that arrives now runs out of time. */
+/** The tick at which a request that arrives now times out. */
 export function deadlineOf(request: Request, { nowTick, tickMs }: RequestTime): number {
   return nowTick + Math.max(1, Math.ceil(timeoutOf(request) / tickMs));
 }

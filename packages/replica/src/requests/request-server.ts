@@ -1,10 +1,10 @@
 /**
- * Takes the requests of clients and of other replicas, and decides where each goes: into a batch, to the state,
- * on to the leader, or aside until there is a leader. Those for this replica come back here when the core and the
- * state are through with them.
+ * Routes the requests of clients and of other replicas: into a batch, to the state machine, to the leader, or into a
+ * queue until there is a leader. Requests handled by this replica return here when the core and the state machine have
+ * finished with them.
  *
- * Only a request that may safely be repeated is sent again: a read, or a mutation with a session or a key. Every
- * request ends with an answer, at the latest when its time is over.
+ * Only a request that is safe to repeat is retried: a read, or a mutation with a session or an idempotency key. Every
+ * request gets a response, at the latest when it times out.
  */
 import type { Ballot, ChosenEntry, PaxosNode, Ready, ReplicaId, Slot } from '@kvd/paxos';
 import {
@@ -45,7 +45,7 @@ const SWEEP_TICKS = 5;
 /** How many requests may be unanswered at once. */
 const OUTSTANDING_MAX = 100_000;
 
-/** What the server uses of its replica. */
+/** The parts of the replica that the request server depends on. */
 export interface RequestHost extends Ground {
   readonly membership: Membership;
   readonly keeper: StateKeeper;
@@ -80,7 +80,7 @@ export class RequestServer {
   nowTick = 0;
   /** The wall-clock time at the last tick. */
   wallMs = 0;
-  /** The time for the log (ReplicaApi.tick). */
+  /** The time recorded in the log (ReplicaApi.tick). */
   private agreedMs = 0;
 
   constructor(
@@ -116,9 +116,9 @@ export class RequestServer {
     return this.outstanding.count;
   }
 
-  // A request comes in
+  // Incoming requests
 
-  /** Returns the request unless it was refused at once. */
+  /** Returns the pending request, or null if it was rejected immediately. */
   request(sink: ReplySink, requestId: number, request: Request, forwarded: boolean): Pending | null {
     const outstanding = this.limits.take(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
     if (typeof outstanding === 'string') {
@@ -136,7 +136,7 @@ export class RequestServer {
       this.nowTick === 0 ? Number.NaN : this.wallMs,
     );
     this.requests.push(pending);
-    // A stranger must not make a token that is alone take turns.
+    // Unknown tokens are excluded, so that an unauthenticated client cannot turn on fair scheduling for a lone token.
     if (pending.token !== NO_TOKEN && this.state.rights.nameOf(pending.token) !== '')
       this.shares.onRequest(pending);
     if (request.type === 'mutate') pending.arrivedMs = steps.nowMs();
@@ -168,7 +168,7 @@ export class RequestServer {
       this.held.push(pending);
   }
 
-  /** Takes a mutation or a linearizable read as the leader. */
+  /** Handles a mutation or a linearizable read as the leader. */
   private lead(pending: Pending): void {
     pending.attempts += 1;
     const { request } = pending;
@@ -176,14 +176,16 @@ export class RequestServer {
       this.replica.membership.ask(pending, request);
     else if (request.type !== 'mutate' || this.state.readsRanges(request.command))
       this.stateQueue.add(pending);
-    // A command that seems forbidden waits for a state that is new enough to tell. It must not fill the log.
+    // A command that appears to be forbidden waits for a state that is recent enough to decide. It must not fill the
+    // log.
     else if (this.refusalOf(pending) !== null) this.stateQueue.add(pending);
     else this.enqueue(pending, request.command);
   }
 
   /**
-   * May rights be on? Commands are judged again when they are applied, and changes of members are not. So these wait
-   * for a state that is new enough: a new leader may not know yet that rights are on.
+   * True if authentication may be enabled. Commands are authorized again when they are applied, but membership changes
+   * are not. So these wait for a state that is recent enough: a new leader may not know yet that authentication is
+   * enabled.
    */
   private get mayBeGuarded(): boolean {
     return this.state.rights.enabled || this.replica.levels.present >= TOKENS_LEVEL;
@@ -200,7 +202,10 @@ export class RequestServer {
     this.batcher.add(pending, logged);
   }
 
-  /** The command with the token that it came with; null: it is too large for that, and is answered. */
+  /**
+   * The command together with its token, or null if it is too large for that, in which case the request has been
+   * failed.
+   */
   private toLog(pending: Pending, command: Uint8Array): Uint8Array | null {
     try {
       return withToken(command, pending.token, this.replica.levels.present);
@@ -217,7 +222,7 @@ export class RequestServer {
     else pending.fail(refusal.code, refusal.message);
   }
 
-  /** The state is new enough for the request. */
+  /** Serves a request once the state is recent enough for it. */
   private readonly serve = (pending: Pending, slot: Slot): void => {
     if (pending.answered) return;
     const { request } = pending;
@@ -251,17 +256,16 @@ export class RequestServer {
     return { clusterMs: this.replica.clock.read(this.state.clusterMs), wallMs: this.agreedMs };
   }
 
-  /** Why the request may not be done, as of the last applied slot; null: it may. */
+  /** Permission check as of the last applied slot: why the request is forbidden, or null if it is allowed. */
   private refusalOf({ request, token }: Pending): Refusal | null {
-    // The state looks at this, too. Looking first makes every read cheaper.
+    // The state machine checks this too. Checking first makes every read cheaper.
     if (!this.state.rights.enabled) return null;
     return this.state.refusalOf(() => needsOfRequest(request), token, this.wallMs);
   }
 
   /**
-   * Prepares a deletion of very many keys. What it needs of the state is loaded before it is proposed,
-   * because everybody waits while it is applied. A deletion that is too large for one revision is refused
-   * here.
+   * Prefetches the data for a deletion of very many keys. It is loaded before the command is proposed, because all
+   * other requests wait while the command is applied. A deletion that is too large for one revision is rejected here.
    */
   private foresee(pending: Pending, command: Uint8Array): void {
     if (!this.state.readsRanges(command)) return this.proposeOrRetry(pending, command);
@@ -288,9 +292,9 @@ export class RequestServer {
     else this.retry(pending, 'no longer the leader');
   }
 
-  // To the core, and back
+  // Exchange with the core
 
-  /** Gives the core the commands and reads that have gathered and may go. */
+  /** Submits to the core the queued commands and reads that may proceed. */
   submit(): void {
     for (let next = this.forwards.takeNext(); next; next = this.forwards.takeNext()) this.route(next);
     const token = this.stateQueue.takeToken(this.node.claimedThrough);
@@ -309,9 +313,7 @@ export class RequestServer {
     return (node.diskIsIdle && batcher.isWorthASlot) || batcher.isFull;
   }
 
-  /**
-   * Commands that gathered while the disk was busy go into one slot. A full batch does not wait for the disk.
-   */
+  /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
   private proposeBatches(): void {
     const { clock, steps } = this.replica;
     while (this.wantsToPropose) {
@@ -339,12 +341,12 @@ export class RequestServer {
     this.retryAll(this.batcher.onApplied(entry, results), 'another value was chosen in its slot');
   }
 
-  /** Slots through this one came with a snapshot. */
+  /** The slots through this one were skipped by installing a snapshot. */
   onSkipped(slot: Slot): void {
     this.retryAll(this.batcher.takeSkipped(slot), 'its slot came with a snapshot');
   }
 
-  /** Answers the requests whose slot is applied. */
+  /** Serves the requests whose slot is applied. */
   pump(): void {
     const isThrough = this.stateQueue.pump(this.state.appliedThrough, this.serve, this.shares.mayRead);
     if (isThrough) this.shares.onNextTurn();
@@ -353,7 +355,7 @@ export class RequestServer {
     this.jobDesk.onApplied();
   }
 
-  /** Requests of others come in meanwhile. */
+  /** Yields to the event loop, so that other tokens' requests can arrive in the meantime. */
   private pumpInNextTurn(): void {
     if (this.waitsForTurn) return;
     this.waitsForTurn = true;
@@ -368,11 +370,11 @@ export class RequestServer {
     this.retryAll(this.stateQueue.takeConfirmed(), 'the state of this replica is not trusted');
   }
 
-  // Leaders come and go
+  // Leader changes
 
   /**
-   * There is a leader, so held requests are tried again. Repeated requests and those with a key wait for the
-   * next tick, which tells the time: the process may have been suspended.
+   * Called when there is a leader, to retry the held requests. Repeated requests and those with an idempotency key wait
+   * for the next tick, which updates the time: the process may have been suspended.
    */
   onLeader(): void {
     const held = this.takeHeld();
@@ -385,7 +387,10 @@ export class RequestServer {
     this.retryAll(this.batcher.giveBack(), 'no longer the leader');
   }
 
-  /** @param appliedThrough the slot that the answer depends on; 0: a leader of an older release does not say */
+  /**
+   * @param appliedThrough the slot that the response depends on; 0 from a leader of an older release, which does not
+   *   report it
+   */
   onForwardReply(from: ReplicaId, forwardId: number, response: Response, appliedThrough: Slot): void {
     const pending = this.forwards.take(from, forwardId, response);
     if (pending === null) return;
@@ -393,7 +398,7 @@ export class RequestServer {
     const isLost = code === 'KVD_OUTCOME_UNKNOWN';
     pending.entered ||= isLost;
     if (code === 'KVD_UNAVAILABLE' || code === 'KVD_TIMEOUT') {
-      // The leader is sure that this attempt did nothing, so another one may follow until the time is over.
+      // The leader is certain that this attempt had no effect, so it may be retried until the request times out.
       this.held.push(pending);
     } else if (response.type === 'error' && isLost && pending.retrySafe) {
       this.retry(pending, response.message);
@@ -403,12 +408,12 @@ export class RequestServer {
     }
   }
 
-  /** Called when the leader changed, or the connection to it ended. Requests on their way to it may be lost. */
+  /** Called when the leader has changed, or the connection to it has closed. Requests in flight to it may be lost. */
   onForwardsLost(to: ReplicaId, why: string): void {
     this.retryAll(this.forwards.takeLost(to), why);
   }
 
-  /** An attempt ended without a result. */
+  /** Handles an attempt that ended without a result. */
   retry(pending: Pending, why: string): void {
     if (pending.answered) return;
     if (pending.forwarded || (pending.entered && !pending.retrySafe)) pending.fail('KVD_UNAVAILABLE', why);
@@ -458,7 +463,7 @@ export class RequestServer {
     this.presence.sweep();
   }
 
-  // The end
+  // Shutdown
 
   forgetSink(sink: ReplySink, requestId?: number): void {
     for (const pending of this.requests)

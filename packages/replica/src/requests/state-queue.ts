@@ -1,7 +1,7 @@
 /**
- * Requests that need the state as it is now, or later: linearizable reads, and mutations that have to be judged or
- * prepared first. Each waits until a round has confirmed this leader, and the state has applied the slot that it needs
- * (S7). Those that arrive in one turn share one token.
+ * The queue of requests that need an up-to-date state: linearizable reads, and mutations that must first be authorized
+ * or prefetched. Each waits until a read round has confirmed this leader, and the state machine has applied the slot
+ * that it needs (S7). Requests that arrive in one turn of the event loop share one read token.
  */
 import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
@@ -9,7 +9,7 @@ import type { Pending } from './pending.js';
 
 interface Group {
   readonly requests: readonly Pending[];
-  /** Everything that was proposed before the requests came is in a slot up to this one. */
+  /** Everything that was proposed before the requests arrived is in a slot up to this one. */
   readonly claimedThrough: Slot;
 }
 
@@ -31,7 +31,7 @@ export class StateQueue {
     return this.gathering.length > 0;
   }
 
-  /** Gives the waiting requests a common token, and returns it; null: none are waiting. */
+  /** Assigns one read token to the waiting requests and returns it, or returns null if none are waiting. */
   takeToken(claimedThrough: Slot): number | null {
     if (this.gathering.length === 0) return null;
     const token = this.nextToken++;
@@ -51,7 +51,7 @@ export class StateQueue {
     }
   }
 
-  /** The requests with these tokens, to be sent elsewhere. */
+  /** Removes the requests with these read tokens, to be retried elsewhere. */
   takeRefused(tokens: readonly number[]): Pending[] {
     const refused: Pending[] = [];
     for (const token of tokens) {
@@ -62,7 +62,8 @@ export class StateQueue {
   }
 
   /**
-   * The confirmed requests that wait for the state. The state is not trusted any more, so they are sent elsewhere.
+   * Removes the confirmed requests that are waiting for the state. The state is no longer trusted, so they are retried
+   * elsewhere.
    */
   takeConfirmed(): Pending[] {
     const { confirmed } = this;
@@ -71,8 +72,9 @@ export class StateQueue {
   }
 
   /**
-   * Calls `serve` for each request whose slot is applied. What was acknowledged before it came in is at or below `slot`,
-   * and what came in later is above. Returns false if some have to wait only because their token may not go on.
+   * Calls `serve` for each request whose slot is applied. Everything acknowledged before the request arrived is at or
+   * below `slot`, and everything that arrived later is above it. Returns false if some requests must wait only because
+   * their token is throttled.
    */
   pump(
     appliedThrough: Slot,

@@ -1,4 +1,4 @@
-/** Answers reads from the state of this replica as it is. */
+/** Serves reads from this replica's current state. */
 import type { Slot } from '@kvd/paxos';
 import {
   errorResponse,
@@ -15,7 +15,7 @@ import type { FairShares } from './fair-shares.js';
 import type { Pending } from './pending.js';
 import { Turns } from './turns.js';
 
-/** What the state alone can answer. */
+/** The requests that can be served from the state alone. */
 export type StateRequest = Exclude<
   Request,
   MutateRequest | MembersRequest | JobsRequest | { type: 'cluster-version' }
@@ -25,12 +25,12 @@ type LongRequest = Extract<
   { type: 'get' | 'scan' | 'journal' | 'history' | 'history-back' | 'revision-at' }
 >;
 
-/** Goes with an error. */
+/** A placeholder response that accompanies an error. */
 const NO_RESPONSE = errorResponse('KVD_STORAGE', '');
 
-/** Reads of many keys, or of the past, that are under way at once. */
+/** The concurrency limit for reads of many keys and for historical reads. */
 const LONG_READS_MAX = 8;
-/** Those of one token, while others ask. */
+/** The same limit for one token, while other tokens are active. */
 const SHARED_READS_MAX = 2;
 
 export interface StateReaderHost {
@@ -58,8 +58,8 @@ export class StateReader {
   }
 
   /**
-   * @param slot the last slot that had to be applied for this request: everything acknowledged before the
-   *   request came in is at or below it, everything that came in later is above
+   * @param slot the last slot that had to be applied for this request: everything acknowledged before the request
+   *   arrived is at or below it, and everything that arrived later is above it
    * @throws Error the state could not be read; see fail()
    */
   read(pending: Pending, request: StateRequest, slot: Slot, now: Moment): void {
@@ -132,7 +132,7 @@ export class StateReader {
 
   /** Ends a request for which the state could not be read. */
   fail(pending: Pending, error: Error): void {
-    // The request asks for something that it cannot have. Any other error means that the state failed.
+    // The request itself is at fault. Any other error means that the state failed.
     if (error instanceof KvdError && error.code !== 'KVD_STORAGE') {
       pending.fail(error.code, error.message);
       return;
@@ -142,12 +142,12 @@ export class StateReader {
   }
 }
 
-/** More than can be applied between the confirmation of a read and its answer. */
+/** More slots than can be applied between the confirmation of a read and its response. */
 const SLOTS = 4096;
 
 /**
- * The revisions after the slots that were applied last. A state may be ahead of the slot at which a read was confirmed,
- * and a watch "from now" begins exactly there.
+ * The revision after each of the most recently applied slots. The state may be ahead of the slot at which a read was
+ * confirmed, and a watch "from now" must start exactly at that slot.
  */
 export class RevisionsBySlot {
   private readonly slots = new Float64Array(SLOTS);
@@ -158,7 +158,7 @@ export class RevisionsBySlot {
     this.revisions[slot % SLOTS] = revision;
   }
 
-  /** Null: the slot was applied too long ago, or came with a snapshot. */
+  /** Returns null if the slot was applied too long ago, or was covered by a snapshot. */
   after(slot: Slot): Revision | null {
     return this.slots[slot % SLOTS] === slot ? (this.revisions[slot % SLOTS] ?? null) : null;
   }

@@ -1,12 +1,13 @@
 /**
- * Lets only a few requests at a time use the state for long. The others wait, and tokens take turns.
+ * A concurrency limiter for long-running requests on the state. The others wait, and are scheduled round-robin by
+ * token.
  *
- * Why it matters: a thousand scans at once would take the memory and the time of everybody else.
+ * Why it matters: a thousand concurrent scans would take memory and time from all other requests.
  */
 import { Fifo, Holdings, type TokenId } from '@kvd/protocol';
 import type { Pending } from './pending.js';
 
-/** Has to call `release` once, when it is through with the state. */
+/** Must call `release` exactly once, when it has finished with the state. */
 type Work = (release: () => void) => void;
 
 export class Turns {
@@ -16,7 +17,7 @@ export class Turns {
 
   private readonly runningOf = new Holdings();
 
-  /** @param ownMax how many of them one token may have now */
+  /** @param perTokenMax returns the current concurrency limit for a single token */
   constructor(
     private readonly max: number,
     private readonly ownMax = (): number => max,
@@ -24,14 +25,14 @@ export class Turns {
 
   private readonly hasRoom = (token: TokenId): boolean => this.runningOf.of(token) < this.ownMax();
 
-  /** Does the work now or later, and not at all if the request has ended by then. */
+  /** Runs the work now or later, or not at all if the request has ended by then. */
   run(pending: Pending, work: Work): void {
     this.waiting.add(pending.token, { pending, work });
     this.next();
   }
 
   private next(): void {
-    // Work may be done at once. Then the loop below goes on.
+    // Work may complete synchronously. The loop below then continues.
     if (this.isStarting) return;
     this.isStarting = true;
     while (this.running < this.max && this.waiting.passOver(this.hasRoom)) {
@@ -51,11 +52,11 @@ export class Turns {
 }
 
 /**
- * A queue in which tokens take turns. So nobody waits for all that another one asked for. What one token asked for stays
- * in order.
+ * A fair queue that serves tokens round-robin, so that no token waits behind the whole backlog of another. The items of
+ * one token stay in order.
  */
 export class TurnQueue<T> {
-  /** The token whose turn it is comes first. */
+  /** One queue per token. The token to be served next comes first. */
   private readonly lines = new Map<TokenId, Fifo<T>>();
   private count = 0;
 
@@ -70,7 +71,7 @@ export class TurnQueue<T> {
     line.push(item);
   }
 
-  /** Moves the tokens that may not go on behind the first one that may. Returns false if none may. */
+  /** Rotates blocked tokens to the back until one that may proceed is first. Returns false if none may. */
   passOver(mayGoOn: (token: TokenId) => boolean): boolean {
     let left = this.lines.size;
     for (const [token, line] of this.lines) {
@@ -82,7 +83,7 @@ export class TurnQueue<T> {
     return false;
   }
 
-  /** The item that take() returns next; undefined: there is none. */
+  /** The item that take() returns next, or undefined if there is none. */
   peek(): T | undefined {
     for (const line of this.lines.values()) return line.peek();
     return undefined;

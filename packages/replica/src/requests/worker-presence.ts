@@ -1,8 +1,9 @@
 /**
- * Tells the cluster when the connection of a job worker has closed, so that the worker gets no new jobs while its lease
- * runs out, and when the worker is back. The state machine dispatches nothing to a worker that has a key `offline`.
+ * Job worker presence. Reports to the cluster when a worker's connection has closed, so that it gets no new jobs while
+ * its lease runs out, and when the worker has reconnected. The state machine dispatches nothing to a worker that has an
+ * `offline` key.
  *
- * Rule: a replica at which a worker's long poll waits removes that key whenever it sees it.
+ * Rule: a replica that holds a worker's long poll deletes that key whenever it sees it.
  * Why: the replica that the worker has left may notice the closed connection only after the worker has reconnected.
  * Why safe: the key affects only which worker gets a job. Jobs are taken from a worker only when its lease ends.
  */
@@ -21,7 +22,7 @@ import type { StateMachine } from '../ports.js';
 type WorkerName = Pick<JobsRequest, 'queue' | 'name'>;
 
 interface TrackedWorker extends WorkerName {
-  /** The connection of its latest long poll. Null: that has closed. */
+  /** The connection of its latest long poll, or null if that has closed. */
   sink: ReplySink | null;
   isInFlight: boolean;
 }
@@ -31,7 +32,7 @@ export class WorkerPresence {
 
   constructor(
     private readonly state: Pick<StateMachine, 'presenceOf'>,
-    /** Sends a command of the replica's own to the leader. */
+    /** Sends an internal command to the leader. */
     private readonly send: (command: Uint8Array, done: (response: Response) => void) => void,
   ) {}
 
@@ -52,7 +53,7 @@ export class WorkerPresence {
     }
   }
 
-  /** Retries what has failed, and forgets workers that are gone. To be called now and then. */
+  /** Retries failed reports, and drops workers that are gone. Must be called periodically. */
   sweep(): void {
     for (const [id, worker] of this.workers) this.reconcile(id, worker);
   }
@@ -78,7 +79,8 @@ export class WorkerPresence {
     worker.isInFlight = true;
     this.send(command, (response) => {
       worker.isInFlight = false;
-      // A closed connection is reported once. After that, only the replica that has the worker knows the truth.
+      // A closed connection is reported only once. After that, only the replica that the worker is connected to knows
+      // its presence.
       if (!isConnected && worker.sink === null && errorIn(response) === null) this.workers.delete(id);
     });
   }

@@ -1,9 +1,9 @@
 /**
- * Applies chosen slots to the state, in order and each once (S6). New ones come from memory. After a start,
- * or when memory could not hold them, they are read from the log.
+ * Applies chosen slots to the state machine, in order and exactly once (S6). New slots come from memory. After a start,
+ * or when they did not fit in memory, they are replayed from the log.
  *
- * It also decides when the state is flushed. A flush waits until the log's chosenThrough covers it, so that
- * the state on disk is never ahead of the log.
+ * It also decides when the state is flushed. A flush waits until the log's chosenThrough covers it, so that the state
+ * on disk is never ahead of the log.
  */
 import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
 import { type CommandResult, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -13,29 +13,34 @@ import { ApplyError } from './apply-failure.js';
 
 export interface ApplierHandler {
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void;
-  /** Called after slots were applied whose values or ranges had to be read. Answers may wait for them. */
+  /**
+   * Called after applying slots whose values or ranges had to be read asynchronously. Responses may be waiting for
+   * them.
+   */
   onAppliedLate(): void;
-  /** The log is cut above the state, so only a snapshot helps. */
+  /** The log is truncated beyond the state, so a snapshot is needed. */
   onStateBehindLog(): void;
   /** Reading or writing the state failed. Nothing is applied until resume(). */
   onStateFailure(error: Error): void;
   /** A flush waits for the log's chosenThrough, which has to be written. */
   wantChosenThrough(): void;
-  /** The write of a flush begins. Returns what is called at its end. */
+  /** Called when the write of a flush begins. Returns a function that is called when it ends. */
   onFlush?(): ((error: Error | null) => void) | undefined;
 }
 
-/** The most chosen entries that wait in memory to be applied. Later ones are read from the log. */
+/** The maximum number of chosen entries that wait in memory to be applied. Later ones are read from the log. */
 const QUEUE_SLOTS_MAX = 1024;
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 /**
- * A flush costs a sync, and saves writing what is overwritten before it. With 10,000 keys of 100 B, flushes
- * of 4,000 changes make a put a sixth cheaper than flushes of 1,000. Larger ones save little more, and a
- * start has to apply again what was not flushed.
+ * A flush costs a sync, and avoids writing values that are overwritten before it. With 10,000 keys of 100 B, flushing
+ * every 4,000 changes makes a put a sixth cheaper than flushing every 1,000. Larger flushes save little more, and a
+ * restart must reapply whatever was not flushed.
  */
 const FLUSH_KEYS = 4000;
 const FLUSH_BYTES = 8 * 1024 * 1024;
-/** The sync of a flush holds up the log on the same disk, so it should meet fewer than one lone put in a hundred. */
+/**
+ * The sync of a flush delays the log on the same disk, so it should affect fewer than one in a hundred isolated puts.
+ */
 const FLUSH_MS = 1000;
 
 export class Applier {
@@ -44,13 +49,13 @@ export class Applier {
   /** Ranges for an entry, or a page of the log, are being read. */
   private busy = false;
   private paused = false;
-  /** Grows each time the state is paused. Completions with an older number are ignored. */
+  /** Incremented on each pause. Completions from an older generation are ignored. */
   private life = 0;
   private flushing: { readonly slot: Slot; writing: boolean } | null = null;
-  /** A write of the state is under way, perhaps one from before the last pause. */
+  /** A write of the state is in flight, possibly one from before the last pause. */
   private writing = false;
   private dirtyTicks = 0;
-  /** The slot at which apply threw last; 0: it never did. */
+  /** The slot at which apply last threw, or 0 if it never did. */
   private failedSlot: Slot = 0;
 
   constructor(
@@ -79,7 +84,7 @@ export class Applier {
     }
   }
 
-  /** Applies what can be applied now. `chosenThrough` is how far the core knows. */
+  /** Applies what can be applied now. `chosenThrough` is the core's. */
   pump(chosenThrough: Slot): void {
     while (!this.busy && !this.paused && this.state.appliedThrough < chosenThrough) {
       if (this.mustFlushBeforeRetry) {
@@ -119,14 +124,14 @@ export class Applier {
     this.writeFlush();
   }
 
-  /** The log's chosenThrough moved. */
+  /** Called when the log's chosenThrough has advanced. */
   onChosenThroughWritten(): void {
     this.writeFlush();
   }
 
   /**
-   * Stops applying: the learner is killed, or the state is distrusted or about to be replaced. Completions on
-   * their way are ignored.
+   * Stops applying, because the learner was killed, or the state is distrusted or about to be replaced. Completions in
+   * flight are ignored.
    */
   pause(): void {
     this.paused = true;
@@ -135,7 +140,7 @@ export class Applier {
     this.flushing = null;
   }
 
-  /** Goes on from where the state is now. */
+  /** Resumes from the state's current position. */
   resume(): void {
     this.paused = false;
     this.queue = [];
@@ -154,10 +159,10 @@ export class Applier {
     return found;
   }
 
-  /** Returns false while what the entry reads is being loaded. apply() follows then. */
+  /** Returns false while the data that the entry reads is being loaded. apply() is called when that completes. */
   private prepare(entry: ChosenEntry, chosenThrough: Slot): boolean {
     const { life } = this;
-    // Before the call, because it may be complete at once.
+    // Set before the call, because it may complete synchronously.
     this.busy = true;
     const ready = this.guard(() =>
       this.state.prepare(entry.value, (error) => {
@@ -184,8 +189,8 @@ export class Applier {
   }
 
   /**
-   * A slot at which apply threw is tried again only when everything before it is on disk. Otherwise each reload of a stuck
-   * replica would undo the last changes for a while, such as the revocation of a token.
+   * A slot at which apply threw is retried only when everything before it is on disk. Otherwise each reload of a stuck
+   * replica would temporarily undo the latest changes, such as the revocation of a token.
    */
   private get mustFlushBeforeRetry(): boolean {
     const { appliedThrough, durableThrough } = this.state;
@@ -213,7 +218,7 @@ export class Applier {
     this.log.read(fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
       if (life !== this.life) return;
       this.busy = false;
-      // The log failed, not the state. Both are read again.
+      // The log failed, not the state. Both will be reloaded.
       if (error && this.driver.hasFailed) return;
       if (error) {
         this.fail(error);

@@ -8,13 +8,13 @@ import { type JsonFields, KvdError } from '@kvd/protocol';
 /** Where applying a slot threw, and what it threw. It never contains values, passwords or token ids. */
 export interface ApplyFailure {
   readonly slot: Slot;
-  /** The position of the command in the slot's batch, from 0. Null: the failure was outside any command. */
+  /** The zero-based position of the command in the slot's batch, or null if the failure was outside any command. */
   readonly index: number | null;
   /** The type of that command. Null if `index` is. */
   readonly type: string | null;
   /** The class of the exception, such as RangeError. */
   readonly error: string;
-  /** Only admins may see these, because they can name keys. */
+  /** Only admins may see these, because they can contain keys. */
   readonly details?: {
     /** The command's keys and who sent it. Null if `index` is. */
     readonly command: JsonFields | null;
@@ -35,7 +35,7 @@ export class ApplyError extends KvdError {
   }
 }
 
-/** Notices when apply fails at the same slot twice. */
+/** Detects when apply fails at the same slot twice. */
 export class ApplyFailureTracker {
   private last: ApplyError | null = null;
   private attempts = 0;
@@ -49,7 +49,7 @@ export class ApplyFailureTracker {
     return this.attempts === 2;
   }
 
-  /** The latest failure at a slot that failed at least twice and is still not applied. Null: there is none. */
+  /** The latest failure at a slot that failed at least twice and is still not applied, or null if there is none. */
   get stuckOn(): ApplyError | null {
     const { last } = this;
     return last !== null && this.attempts >= 2 && this.state.appliedThrough < last.failure.slot ? last : null;

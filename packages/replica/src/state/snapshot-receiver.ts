@@ -1,7 +1,7 @@
 /**
- * Takes a snapshot from a peer. It asks for chunk after chunk, writes them beside the present state, and at
- * the end replaces the whole state or nothing (S10). The attempt ends if the peer is silent, the snapshot
- * changes, or its hash is wrong. Then another peer is tried.
+ * Receives a snapshot from a peer. It requests one chunk after another, writes them alongside the current state, and
+ * finally replaces the whole state atomically (S10). The attempt is aborted if the peer is silent, the snapshot
+ * changes, or its hash is wrong. Another peer is then tried.
  */
 import { type ConfigurationAt, Patience, type ReplicaId, type Slot } from '@kvd/paxos';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
@@ -15,35 +15,35 @@ interface Receiving {
   sequence: number;
   slot: Slot;
   busy: boolean;
-  /** True once all chunks are here. What the sender does now makes no difference. */
+  /** True once all chunks have arrived. From then on the sender no longer matters. */
   installing: boolean;
   silentTicks: number;
-  /** Ticks since the snapshot was asked for. */
+  /** Ticks since the snapshot was requested. */
   ticks: number;
   bytes: number;
 }
 
-/** A peer that was not connected for this many times the resend interval may never come back. */
+/** A peer that has been disconnected for this many retransmit intervals may never return. */
 const GONE_RESENDS = 4;
 
 export interface SnapshotReceiverHandler {
   send(to: ReplicaId, message: PeerMessage): void;
   isConnected(peer: ReplicaId): boolean;
   /**
-   * All chunks are here. Returns why the snapshot may not become the state; empty: it may, and nothing is
-   * applied until the attempt ends.
+   * Called when all chunks have arrived. Returns why the snapshot may not be installed, or '' if it may; in that case
+   * nothing is applied until the attempt ends.
    */
   beforeInstall(slot: Slot): string;
   onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void;
-  /** The peer has no snapshot to give. */
+  /** The peer has no snapshot to offer. */
   onRefused(from: ReplicaId): void;
-  /** `whileInstalling`: our own disk refused the snapshot, or the snapshot was damaged. */
+  /** `whileInstalling` is true if our own disk failed to store the snapshot, or the snapshot was damaged. */
   onAborted(reason: string, whileInstalling: boolean): void;
 }
 
 export class SnapshotReceiver {
   private receiving: Receiving | null = null;
-  /** How long to wait for answers of the present sender. */
+  /** The retransmit timer for requests to the current sender. */
   private patience: Patience;
 
   constructor(
@@ -61,7 +61,7 @@ export class SnapshotReceiver {
     return this.receiving !== null;
   }
 
-  /** How much has come, and in how many ticks. Null: nothing is being copied. */
+  /** The bytes received so far and the ticks elapsed, or null if no snapshot is being received. */
   get progress(): Pick<Receiving, 'from' | 'bytes' | 'ticks'> | null {
     return this.receiving;
   }
@@ -108,7 +108,7 @@ export class SnapshotReceiver {
     else if (this.patience.tick()) this.ask(receiving);
   }
 
-  /** A long message is coming in. It may be the chunk, so the next tick does not count. */
+  /** A large message is being received. It may be the chunk, so the next tick does not count. */
   onArriving(peer: ReplicaId): void {
     if (this.receiving?.from !== peer || this.receiving.busy) return;
     this.receiving.silentTicks -= 1;
@@ -118,7 +118,7 @@ export class SnapshotReceiver {
   abort(reason: string, whileInstalling = false): void {
     const { receiving } = this;
     if (!receiving) return;
-    // A sender serves few receivers at a time. This frees our place for others at once.
+    // A sender serves only a few receivers at a time. This immediately frees its capacity for others.
     this.handler.send(receiving.from, { type: 'snapshot-gone', snapshotId: receiving.snapshotId });
     this.end(receiving, reason, whileInstalling);
   }
@@ -161,7 +161,7 @@ export class SnapshotReceiver {
         return;
       }
       this.receiving = null;
-      // Tells the sender that it may drop the snapshot, and cut its log again.
+      // Acknowledges the last chunk, so that the sender may drop the snapshot and truncate its log again.
       receiving.sequence += 1;
       this.ask(receiving);
       this.handler.onInstalled(receiving.slot, configurations);

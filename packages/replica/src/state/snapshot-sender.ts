@@ -1,6 +1,7 @@
 /**
- * Sends snapshots of the state, chunk by chunk as the receivers ask. It serves a few at a time, and gives one
- * up when its receiver is silent. While a snapshot is being sent, the log from its slot on is kept. (S9)
+ * Sends snapshots of the state, one chunk per request of the receiver. It serves a few receivers at a time, and
+ * abandons a snapshot when its receiver is silent. While a snapshot is being sent, the log is retained from its slot
+ * on. (S9)
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -11,7 +12,7 @@ interface Sending {
   readonly id: number;
   readonly reader: SnapshotReader;
   sequence: number;
-  /** The chunk with the number `sequence`, kept in case it has to be sent again; null: it is being read. */
+  /** The chunk numbered `sequence`, kept for retransmission; null while it is being read. */
   chunk: { readonly records: Uint8Array; readonly last: boolean } | null;
   idleTicks: number;
 }
@@ -30,7 +31,7 @@ export class SnapshotSender {
     private readonly onFailure: (error: Error) => void,
   ) {}
 
-  /** The first slot of the log that a receiver still needs; Infinity: no snapshot is being sent. */
+  /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
   get keepFrom(): Slot {
     let slot = Number.POSITIVE_INFINITY;
     for (const { reader } of this.sending.values()) slot = Math.min(slot, reader.slot);
@@ -57,7 +58,7 @@ export class SnapshotSender {
     else if (fetch.sequence === sending.sequence + 1 && sending.chunk) this.advance(to, sending);
   }
 
-  /** Called when the receiver does not want the rest. With id 0, it has not seen the first chunk. */
+  /** Called when the receiver cancels the transfer. With id 0, it has not seen the first chunk. */
   onGivenUp(by: ReplicaId, snapshotId: number): void {
     const sending = this.sending.get(by);
     if (sending && (sending.id === snapshotId || (snapshotId === 0 && sending.sequence === 0)))
@@ -92,8 +93,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Others wait, so this drops snapshots that were sent to the end a while ago. The receiver's last message
-   * may have been lost.
+   * Makes room for waiting receivers by dropping snapshots whose last chunk was sent a while ago. The receiver's final
+   * acknowledgment may have been lost.
    */
   private closeFinished(): void {
     for (const [to, { chunk, idleTicks }] of this.sending) {
@@ -103,7 +104,7 @@ export class SnapshotSender {
 
   private advance(to: ReplicaId, sending: Sending): void {
     if (sending.chunk?.last) {
-      // The receiver says that it has the last chunk.
+      // The receiver has acknowledged the last chunk.
       this.close(to);
       return;
     }

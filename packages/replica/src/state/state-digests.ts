@@ -1,20 +1,20 @@
 /**
- * Checks that all replicas that applied the same slots have the same state (S12). Each replica keeps the hash
- * of its state at every 1,024th slot. The leader compares those of the voters, and sends the majority's hash
- * with its heartbeats. A replica with another hash has a wrong state.
+ * Divergence detection: checks that all replicas that applied the same slots have the same state (S12). Each replica
+ * keeps the hash of its state at every 1,024th slot. The leader compares the voters' hashes, and sends the majority's
+ * hash with its heartbeats. A replica with a different hash has a wrong state.
  */
 import { type Digest, majorityOf, type ReplicaId, type Slot } from '@kvd/paxos';
 
 export const DIGEST_SLOTS = 1024;
 const KEPT = 8;
 const NONE: Digest = { slot: 0, hash: '' };
-/** Takes the place of a hash if all voters answered and no hash has a majority. */
+/** Sent instead of a hash if all voters have responded and no hash has a majority. */
 export const SPLIT = 'split';
 
 export type DigestVerdict = 'agrees' | 'contradicted' | 'split';
 
 export class StateDigests {
-  /** Our own latest digest, sent with answers to heartbeats. */
+  /** Our own latest digest, sent with heartbeat responses. */
   own: Digest = NONE;
   private kept: Digest[] = [];
   private readonly peers = new Map<ReplicaId, Digest>();
@@ -30,13 +30,13 @@ export class StateDigests {
 
   onPeer(peer: ReplicaId, digest: Digest): void {
     if (digest.slot > 0) this.peers.set(peer, digest);
-    // Called when the peer has another state. What it said about the old one must not contradict us for ever.
+    // The peer's state was replaced. Its digest of the old state must not contradict us forever.
     else this.peers.delete(peer);
   }
 
   /**
-   * For a leader: the latest slot for which a majority of the voters agrees, or for which all answered
-   * without a majority.
+   * For a leader: the digest of the latest slot on which a majority of the voters agrees, or for which all have
+   * responded without a majority.
    */
   tally(self: ReplicaId, voters: readonly ReplicaId[]): Digest {
     for (const { slot } of this.kept.toReversed()) {
@@ -53,7 +53,7 @@ export class StateDigests {
     return own && own.hash !== verdict.hash ? 'contradicted' : 'agrees';
   }
 
-  /** The state was replaced, so our old digests mean nothing. */
+  /** Called when the state was replaced, which makes our old digests meaningless. */
   reset(): void {
     this.own = NONE;
     this.kept = [];

@@ -1,7 +1,7 @@
 /**
- * Everything that concerns the state of this replica: applies what is chosen, flushes, gives and takes
- * snapshots, compares hashes (S12), and mends a state that cannot be believed (state-trust.ts). A replica
- * without a state that it believes serves nothing and does not lead, but it votes: its log is another matter.
+ * Manages this replica's state: applies chosen slots, flushes, sends and receives snapshots, compares hashes (S12), and
+ * repairs a state that cannot be trusted (state-trust.ts). A replica without a trusted state serves nothing and does
+ * not lead, but it still votes, because its log is independent of the state.
  */
 import {
   type ChosenEntry,
@@ -29,15 +29,15 @@ import type { PeerMessage } from '../wire/peer-codec.js';
 import type { Membership } from '../membership/membership.js';
 
 const SNAPSHOT_PATIENCE_MS = 30_000;
-/** Time between two attempts to mend the state. */
+/** The interval between attempts to repair the state. */
 const REPAIR_EVERY_MS = 1000;
 /** The same while the replica is stuck on an apply failure. Each attempt reloads the state, and few succeed. */
 const STUCK_REPAIR_EVERY_MS = 5000;
 const RELOAD_TRIAL_MS = 60_000;
-/** Snapshot number of a message that carries only the head of the log. */
+/** The snapshot id of a message that carries only the head of the log. */
 const HEAD_ONLY = 1;
 
-/** What the keeper uses of its replica. */
+/** The parts of the replica that the state keeper depends on. */
 export interface KeeperHost extends Ground {
   readonly membership: Membership;
   readonly loop: {
@@ -56,18 +56,17 @@ export class StateKeeper {
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
   private readonly applyFailures: ApplyFailureTracker;
-  /** True if the state is distrusted because of a bug in apply, which says nothing about the disk. */
+  /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
   private isDistrustedForBug = false;
-  /** Ticks on which the distrusted state could have been mended. */
+  /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
-  /** The peer that was asked last for a snapshot and had none. */
+  /** The last peer that was asked for a snapshot and had none. */
   private emptyHanded: ReplicaId = 0;
   /**
-   * Ticks until a peer may be asked again for a snapshot if the only reason is that the log does not reach back
-   * to the state.
+   * Ticks until a snapshot may be requested again, if the only reason is that the log does not reach back to the state.
    */
   private askPauseTicks = 0;
-  /** Killed by chaos. */
+  /** True while the learner is killed by chaos testing. */
   private isLearnerDown = false;
 
   private readonly options: ReplicaOptions;
@@ -124,20 +123,20 @@ export class StateKeeper {
     });
   }
 
-  /** Why the state serves nothing; empty when it is well. */
+  /** Why the state serves nothing, or '' if it is healthy. */
   get trouble(): string {
     const { stuckOn } = this.applyFailures;
-    // Also while a stuck replica tries again, so that it does not seem ready for a moment.
+    // Also applies while a stuck replica retries, so that it does not briefly appear ready.
     if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see RECOVERY.md`;
     return this.trust.reason;
   }
 
-  /** The failure that this replica is stuck on; null: it is not stuck. */
+  /** The failure that this replica is stuck on, or null if it is not stuck. */
   get applyFailure(): ApplyFailure | null {
     return this.applyFailures.stuckOn?.failure ?? null;
   }
 
-  /** How far a copy of another replica's state is; null: none is under way. */
+  /** The progress of copying another replica's state, or null if no copy is in progress. */
   get copying(): NonNullable<ReplicaStatus['copying']> | null {
     const { progress } = this.receiver;
     if (progress === null) return null;
@@ -152,8 +151,8 @@ export class StateKeeper {
   // Driven by the replica
 
   /**
-   * After a crash between the two halves of an installation the state is the snapshot's, and the log is not
-   * cut yet. (S10)
+   * Completes a snapshot installation after a crash between its two halves, when the state is the snapshot's but the
+   * log is not truncated yet. (S10)
    */
   finishInstall(recovered: RecoveredLog): void {
     const { appliedThrough: slot, configurations } = this.ports.state;
@@ -180,14 +179,14 @@ export class StateKeeper {
       case 'snapshot-fetch':
         if (message.headOnly) this.sendHead(from);
         else if (this.trust.isTrusted && !this.options.witness) this.sender.onFetch(from, message);
-        // Sent at once, so that two replicas in trouble do not wait for each other.
+        // Refuse immediately, so that two replicas that both need repair do not wait for each other.
         else this.replica.traffic.send(from, { type: 'snapshot-gone', snapshotId: message.snapshotId });
         return;
       case 'snapshot-chunk':
         return this.receiver.onChunk(from, message);
       case 'snapshot-gone':
-        // Both the sender and the receiver of a snapshot send this message. The number tells which snapshot
-        // is to start again.
+        // Both the sender and the receiver of a snapshot send this message. The id identifies which snapshot must start
+        // over.
         this.receiver.onGone(from, message.snapshotId);
         return this.sender.onGivenUp(from, message.snapshotId);
       case 'heartbeat':
@@ -201,7 +200,7 @@ export class StateKeeper {
 
   // Snapshots
 
-  /** Tells a witness where our log begins. (W2) */
+  /** Sends the start of our log to a witness. (W2) */
   sendHead(to: ReplicaId): void {
     const head = logHeadOf(this.driver, this.node.history, this.replica.membership.heldThrough);
     if (head === null) this.replica.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
@@ -211,19 +210,18 @@ export class StateKeeper {
     }
   }
 
-  /** Asks a peer for its state, unless a snapshot is on its way or the own state is being read. */
+  /** Requests a snapshot from a peer, unless one is already being received or our own state is being reloaded. */
   startSnapshot(wanted: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || wanted === null || this.receiver.active) return;
-    // A peer that has cut its log may be a witness, or in trouble itself.
+    // A peer that has truncated its log may be a witness, or need repair itself.
     const from = wanted === this.emptyHanded ? (this.anyPeer(wanted) ?? wanted) : wanted;
     this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
     this.receiver.start(from);
   }
 
   /**
-   * A random connected peer that may have a state to give, another than `but` if there is one; null: none is
-   * connected.
+   * A random connected peer that may have a state to offer, other than `but` if possible, or null if none is connected.
    */
   private anyPeer(but?: ReplicaId): ReplicaId | null {
     const members = this.node.history.latest?.configuration.members ?? [];
@@ -241,12 +239,12 @@ export class StateKeeper {
   }
 
   /**
-   * Why a snapshot at `slot` may not become the state; empty: it may.
+   * Why a snapshot at `slot` may not be installed, or '' if it may.
    *
-   * Rule: it is newer than a state that is trusted, and the log still holds every slot above it. (S9)
-   * Why safe: a distrusted state may go back, for the log brings back what came after the snapshot. Where the
-   *   log is cut, nothing would bring it back: the slots between may be in no other state, and everybody
-   *   believes that we know them.
+   * Rule: it must be newer than a trusted state, and the log must still hold every slot above it. (S9)
+   * Why safe: a distrusted state may move backward, because the log restores what came after the snapshot. Where the
+   *   log is truncated, nothing would restore it: the slots in between may be in no other state, and all other replicas
+   *   assume that we have them.
    */
   objectionTo(slot: Slot): string {
     if (this.trust.isTrusted && slot <= this.ports.state.appliedThrough) return 'the state is newer already';
@@ -265,27 +263,30 @@ export class StateKeeper {
 
   private onAborted(reason: string, whileInstalling: boolean): void {
     this.tracer.event('warn', 'snapshot-aborted', { reason });
-    // Pauses, because the next peer may have no more to give.
+    // Back off, because the next peer may have nothing to offer either.
     this.askPauseTicks = this.replica.ticks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
-    // The failed store has to be opened again. It may take long until a flush fails and shows that.
+    // The failed store must be reopened. It could take a long time until a flush fails and reveals that.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
   }
 
-  /** Our own disk refused a snapshot while the state was well. */
+  /** Our own disk failed to store a snapshot while the state was healthy. */
   onInstallFailure(reason: string): void {
     this.onFailure(new Error(`no snapshot installed: ${reason}`));
   }
 
-  /** If a state cannot be read for others, it cannot be read here either, unless only room was missing. */
+  /**
+   * A state that cannot be read for others cannot be read locally either, unless the only problem was a lack of
+   * capacity.
+   */
   onSnapshotUnreadable(error: Error): void {
     this.tracer.event('error', 'snapshot-read-failed', { error: error.message });
     if (!(error instanceof KvdError) || error.code === 'KVD_STORAGE') this.onReadFailure(error);
   }
 
-  // Chaos
+  // Chaos testing
 
-  /** Drops what the learner holds in memory. */
+  /** Drops the learner's in-memory state. */
   killLearner(): void {
     this.isLearnerDown = true;
     this.receiver.abort('the learner was killed');
@@ -294,8 +295,8 @@ export class StateKeeper {
   }
 
   /**
-   * Reads the state anew. `recovered` is what the log said when it was read; `done` builds the roles that go
-   * by this state.
+   * Reloads the state. `recovered` returns what the log held when it was read; `done` builds the roles that depend on
+   * this state.
    */
   restoreLearner(recovered: () => RecoveredLog, done: () => void): void {
     this.readAnew((error) => {
@@ -310,15 +311,14 @@ export class StateKeeper {
     });
   }
 
-  // Trouble
+  // Failures and repair
 
   /** A client, a watcher or a snapshot could not read the state. */
   onReadFailure(error: Error): void {
-    // A reload interrupts all readers, and after the stop the stores are closed. Then errors mean nothing.
+    // A reload interrupts all readers, and after shutdown the stores are closed. Errors are meaningless then.
     if (this.replica.stopped || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
     if (this.anyPeer() !== null) this.onFailure(error);
-    // No other replica has a state, and reading this one again would not make it better. So it serves what
-    // can be read.
+    // No other replica has a state, and reloading this one would not improve it. So keep serving what can be read.
     else this.tracer.event('error', 'state-read-failed', { error: error.message });
   }
 
@@ -334,7 +334,7 @@ export class StateKeeper {
     this.onDistrusted(error);
   }
 
-  /** Compares our own state with what a majority says. */
+  /** Compares our own state with the majority's digest. */
   private judge(verdict: Digest): void {
     // A witness has no state that could be wrong.
     if (!this.trust.isTrusted || verdict.slot === 0 || this.options.witness) return;
@@ -357,7 +357,7 @@ export class StateKeeper {
     this.replica.loop.onTrust(cause);
   }
 
-  /** Goes on from where the state is now. */
+  /** Trusts the state again, and resumes from its current position. */
   private believe(how: 'reload' | 'snapshot'): void {
     const wasTrusted = this.trust.isTrusted;
     if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
@@ -392,7 +392,7 @@ export class StateKeeper {
     this.trust.onReloadBegun();
     this.sender.closeAll();
     this.readAnew((error) => {
-      // The state is read once more when the learner is restored.
+      // The state is reloaded again when the learner is restored.
       if (this.isLearnerDown) return this.trust.onReloadInterrupted();
       const isBelieved = this.trust.onReloaded(this.anyPeer() !== null);
       const { appliedThrough, configurations } = this.ports.state;
@@ -414,7 +414,7 @@ export class StateKeeper {
     this.replica.loop.onApplied(entry, results);
   }
 
-  /** A follower tells its own hash. A leader tells the majority's, and compares itself with that, too. */
+  /** A follower reports its own hash. A leader reports the majority's, and also compares its own state with that. */
   private updateDigest(): void {
     const configuration = this.node.isLeading ? this.node.history.at(this.node.chosenThrough + 1) : null;
     if (!configuration) {

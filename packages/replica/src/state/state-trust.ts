@@ -1,12 +1,12 @@
 /**
- * Whether this replica believes its own state, and what mends the state if not. All transitions are here;
- * StateKeeper carries out what they ask for.
+ * Tracks whether this replica trusts its own state, and how the state is to be repaired if not. All transitions are
+ * here; StateKeeper executes the repairs that they call for.
  *
- *               it fails                      it is read and believed
+ *               it fails                      it is read and trusted
  *     trusted ------------> reload --> reloading ---------------------> trusted
  *        |                     ^           |
  *        |         no snapshot |           | it cannot be read, or a peer is asked first
- *        |             came    |           v
+ *        |             arrived |           v
  *        +----------------------------> fetch ------------------------> trusted
  *          a majority disagrees               a peer's snapshot is installed
  */
@@ -16,28 +16,30 @@ export type Trust =
   | {
       readonly type: 'trusted';
       /**
-       * When the state was last read anew after a failure and believed; -Infinity: never, or a snapshot came
-       * since.
+       * When the state was last reloaded after a failure and trusted again; -Infinity if never, or if a snapshot was
+       * installed since.
        */
       readonly reloadedAtTick: number;
     }
   | {
       readonly type: 'distrusted';
       readonly reason: string;
-      /** A majority has another state, or there is no majority. Reading the disk again does not change that. */
+      /**
+       * True if a majority has a different state, or there is no majority. Reloading from disk does not change that.
+       */
       readonly isContradicted: boolean;
       readonly repair: Repair;
     };
 
 export type Repair =
   /**
-   * Read the state again from disk. If `believes` is false, a peer is asked for its state before this one is
-   * believed.
+   * Reload the state from disk. If `believes` is false, a snapshot is requested from a peer before this state is
+   * trusted.
    */
   | { readonly type: 'reload'; readonly believes: boolean }
   /** The state is being read. */
   | { readonly type: 'reloading'; readonly believes: boolean }
-  /** Take a snapshot from this peer; null or 0: from any. */
+  /** Fetch a snapshot from this peer, or from any peer if null or 0. */
   | { readonly type: 'fetch'; readonly from: ReplicaId | null };
 
 const FETCH: Repair = { type: 'fetch', from: null };
@@ -46,10 +48,7 @@ export class StateTrust {
   private now: Trust = { type: 'trusted', reloadedAtTick: Number.NEGATIVE_INFINITY };
   private ticks = 0;
 
-  /**
-   * @param trialTicks how long a state that was read anew has to do well before its next failure counts as a
-   *   first one
-   */
+  /** @param probationTicks how long a reloaded state must work before its next failure counts as a first failure */
   constructor(private readonly trialTicks: number) {}
 
   tick(): void {
@@ -60,7 +59,7 @@ export class StateTrust {
     return this.now.type === 'trusted';
   }
 
-  /** Why the state is not believed; empty when it is. */
+  /** Why the state is not trusted, or '' if it is. */
   get reason(): string {
     return this.now.type === 'trusted' ? '' : this.now.reason;
   }
@@ -71,11 +70,10 @@ export class StateTrust {
   }
 
   /**
-   * The state could not be read or written. It is opened anew before anything else, for after a failed write
-   * no other write succeeds, not even that of a snapshot.
+   * Called when the state could not be read or written. It is reopened before anything else, because after a failed
+   * write no other write succeeds, not even that of a snapshot.
    *
-   * A state that fails again soon is damaged where a reload does not look. Then a peer's state is asked for
-   * first.
+   * A state that fails again soon has damage that a reload does not detect. A peer's snapshot is then requested first.
    */
   onFailure(reason: string, hasPeer: boolean): void {
     if (this.now.type === 'distrusted') return;
@@ -84,7 +82,7 @@ export class StateTrust {
     this.now = { type: 'distrusted', reason, isContradicted: false, repair };
   }
 
-  /** The hashes of the voters say that this state is wrong. (S12) */
+  /** The voters' hashes show that this state is wrong. (S12) */
   onContradicted(reason: string, from: ReplicaId | null): void {
     if (this.now.type === 'distrusted') return;
     this.now = { type: 'distrusted', reason, isContradicted: true, repair: { type: 'fetch', from } };
@@ -102,8 +100,9 @@ export class StateTrust {
   }
 
   /**
-   * Called after the state was read anew, or could not be. True: if it was read, it may be believed, and
-   * onMended() follows. Otherwise a peer is asked next, if there is one, because damage on the disk stays.
+   * Called after a reload, whether or not it succeeded. Returns true if the state may be trusted provided that it was
+   * read, and onMended() then follows. Otherwise a peer is asked next, if there is one, because damage on the disk
+   * persists.
    */
   onReloaded(hasPeer: boolean): boolean {
     if (this.now.type === 'trusted' || this.now.repair.type !== 'reloading') return false;
@@ -114,9 +113,8 @@ export class StateTrust {
   }
 
   /**
-   * The snapshot that was asked for did not come, or could not be installed. All replicas may be in trouble
-   * at once, over disks that were full. Then nobody has a snapshot until one of them reads its own state
-   * again.
+   * Called when the requested snapshot did not arrive, or could not be installed. All replicas may have failed at once,
+   * because their disks were full. Then none has a snapshot until one of them reloads its own state.
    */
   onNoSnapshot(whileInstalling: boolean): void {
     if (this.now.type === 'trusted') return;
@@ -126,7 +124,7 @@ export class StateTrust {
     else if (repair.type === 'fetch') this.now = { ...this.now, repair: { type: 'reload', believes: true } };
   }
 
-  /** Called when the state is believed again, as read from disk or from a peer's snapshot. */
+  /** Called when the state is trusted again, after a reload from disk or a peer's snapshot. */
   onMended(how: 'reload' | 'snapshot'): void {
     this.now = {
       type: 'trusted',
@@ -135,13 +133,13 @@ export class StateTrust {
   }
 }
 
-// How far this replica certainly has the chosen slots on its disk.
+// The durable position of this replica.
 
 /**
  * The last slot through which every value is on disk, in the state or in the log.
  *
- * A state that is not trusted counts for nothing, whatever it says. The log alone is enough where nothing was
- * cut from it that the state lacks.
+ * A state that is not trusted does not count, whatever it reports. The log alone is enough if nothing that the state
+ * lacks was truncated from it.
  */
 export function durableThrough(
   isTrusted: boolean,

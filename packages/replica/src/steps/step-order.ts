@@ -1,22 +1,22 @@
 /**
- * Puts the steps of several replicas into an order that can have happened. Pure: for the server, the console and
- * tests.
+ * Merges the recorded steps of several replicas into a causally consistent order. It does no I/O, and is used by the
+ * server, the console and tests.
  *
- * Each replica tells its own steps in order, but by its own clock, some time later, and not always. So a step
- * waits here until its causes were shown (causesOf). If a cause does not come in time, it counts as lost, and
- * the step is marked `untold`.
+ * Each replica reports its own steps in order, but by its own clock, with a delay, and not always. So a step waits here
+ * until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost, and the
+ * step is marked `untold`.
  */
 
-/** `at` is on one clock for all replicas, and later than every step that led to this one. */
+/** `at` is on a clock common to all replicas, and later than every step that led to this one. */
 export type Ordered<S extends ToldStep> = S & {
-  /** True if the cause of this step was not told: its report is late, or was lost. */
+  /** True if the cause of this step was not reported: its report is late, or was lost. */
   readonly untold?: true;
 };
 
 interface Moment {
   readonly replica: number;
   readonly atMs: number;
-  /** When the step was shown, on the common clock; null: it still waits. */
+  /** When the step was emitted, on the common clock; null while it is waiting. */
   shownMs: number | null;
 }
 
@@ -29,13 +29,13 @@ interface Waiting<S> {
 }
 
 /**
- * Replicas tell their steps together every 100 ms. After this time, most of what happened at the same moment has
- * been told.
+ * Replicas report their steps in batches every 100 ms. After this time, most steps that happened at the same moment
+ * have been reported.
  */
 const SETTLED_MS = 200;
 /** A step waits no longer than this for its causes. */
 export const PATIENCE_MS = 1_000;
-/** The least time between two steps on one replica, or between a cause and its effect. */
+/** The minimum time between two steps on one replica, or between a cause and its effect. */
 const TICK_MS = 0.001;
 const NAMES_KEPT = 50_000;
 
@@ -43,9 +43,9 @@ export class StepOrder<S extends ToldStep> {
   readonly #queues = new Map<number, Waiting<S>[]>();
   readonly #lastMs = new Map<number, number>();
   readonly #told = new Map<StepName, Moment>();
-  /** Steps that were told before their causes, by the name of the cause. */
+  /** Steps that were reported before their causes, by the name of the cause. */
   readonly #early = new Map<StepName, Moment[]>();
-  /** What the leader called the requests that were passed on. */
+  /** The names that forwarded requests have at the leader. */
   readonly #passedOn = new Map<string, string>();
   readonly #clocks = new ClockShifts();
 
@@ -53,13 +53,16 @@ export class StepOrder<S extends ToldStep> {
     return [...this.#queues.values()].every((queue) => queue.length === 0);
   }
 
-  /** @param steps of each replica in the order in which they happened there */
+  /** @param steps the steps of each replica, in the order in which they happened there */
   add(steps: readonly S[], nowMs: number): void {
     for (const step of steps) this.#add(step, nowMs);
     for (const map of [this.#told, this.#early, this.#passedOn]) forgetOldest(map);
   }
 
-  /** The steps that can be shown now, `max` at most. @param nowMs Infinity: no more will come */
+  /**
+   * Returns at most `max` steps that can be emitted now.
+   * @param nowMs Infinity if no more steps will arrive
+   */
   take(nowMs: number, max = Number.POSITIVE_INFINITY): Ordered<S>[] {
     const taken: Ordered<S>[] = [];
     while (taken.length < max) {
@@ -73,12 +76,12 @@ export class StepOrder<S extends ToldStep> {
   #add(step: S, heardMs: number): void {
     const { type, replica = 0, request = '', as = '' } = step;
     if (type === 'forwarded') this.#passedOn.set(request, as);
-    // The replica leads now and does the request itself, or it was restarted and gives the name to another
+    // The replica now leads and handles the request itself, or it was restarted and reuses the name for another
     // request.
     const own = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
     for (const name of own) this.#passedOn.delete(name);
-    // Since release 0.2.0, leaders name the votes that they counted. For older ones it is enough that their
-    // proposal was told.
+    // Since release 0.2.0, leaders report the votes that they counted. For older ones it is enough that their proposal
+    // was reported.
     const decided = type === 'chosen' && (step.votes !== undefined || this.#told.has(proposalOf(step)));
     const causes = causesOf(step, decided, this.#passedOn.get(request));
     const names = namesOf(step, decided);
@@ -89,10 +92,10 @@ export class StepOrder<S extends ToldStep> {
       else this.#early.set(name, [...(this.#early.get(name) ?? []), moment]);
     }
     for (const name of names) {
-      // A replica that was restarted gives the names of requests again. A slot has one history.
+      // A restarted replica reuses request names. A slot has only one history.
       if (this.#told.has(name) && step.slot !== undefined) continue;
       this.#told.set(name, moment);
-      // Steps that were shown without their cause long ago are of an earlier request of this name.
+      // Steps that were emitted without their cause long ago belong to an earlier request with this name.
       const isLate = ({ shownMs }: Moment): boolean =>
         shownMs !== null && Math.abs(step.at - shownMs) > 2 * PATIENCE_MS;
       if (step.request !== undefined)
@@ -104,7 +107,7 @@ export class StepOrder<S extends ToldStep> {
     this.#queues.set(replica, queue);
   }
 
-  /** The earliest step that waits for nothing. If there is none, a step that has waited for too long. */
+  /** The earliest step that is not waiting for a cause or, if there is none, a step that has waited too long. */
   #next(nowMs: number): Waiting<S> | null {
     const free = this.#earliest(nowMs - SETTLED_MS, (head) => this.#isFree(head));
     if (free !== null) return free;
@@ -112,7 +115,7 @@ export class StepOrder<S extends ToldStep> {
     return late === null ? null : this.#keeperOf(late);
   }
 
-  /** Compares the first steps of all replicas, and returns the earliest that was heard by then. */
+  /** Compares the first steps of all replicas, and returns the earliest that was received by that time. */
   #earliest(heardByMs: number, isMeant: (head: Waiting<S>) => boolean): Waiting<S> | null {
     let earliest: Waiting<S> | null = null;
     let earliestMs = Number.POSITIVE_INFINITY;
@@ -127,7 +130,7 @@ export class StepOrder<S extends ToldStep> {
     return earliest;
   }
 
-  /** Steps may wait for each other in a chain. Returns the one at its end, for which all others wait. */
+  /** Steps may wait for each other in a chain. Returns the one at its end, which blocks all the others. */
   #keeperOf(late: Waiting<S>): Waiting<S> {
     const seen = new Set([late]);
     for (let keeper = late; ; ) {
@@ -147,7 +150,7 @@ export class StepOrder<S extends ToldStep> {
     const before = causes.map((name) => this.#told.get(name)?.shownMs ?? Number.NEGATIVE_INFINITY);
     const after = names.flatMap((name) => this.#early.get(name) ?? []);
     const earliest = Math.max(this.#lastMs.get(replica) ?? 0, ...before) + TICK_MS;
-    // When a step is reported very late, steps that it caused may have been shown already.
+    // When a step is reported very late, steps that it caused may already have been emitted.
     const latest = Math.min(...after.map(({ shownMs }) => shownMs ?? Number.POSITIVE_INFINITY)) - TICK_MS;
     const at = rounded(Math.max(earliest, Math.min(latest, moment.atMs + this.#clocks.of(replica))));
     moment.shownMs = at;
@@ -155,7 +158,7 @@ export class StepOrder<S extends ToldStep> {
     return isUntold ? { ...step, at, untold: true } : { ...step, at };
   }
 
-  /** True if all causes of the step were shown. */
+  /** True if all causes of the step have been emitted. */
   #isFree({ causes }: Waiting<S>): boolean {
     return causes.every((name) => typeof this.#told.get(name)?.shownMs === 'number');
   }
@@ -172,8 +175,8 @@ function forgetOldest(map: Map<string, unknown>): void {
   }
 }
 
-// Knows which steps happen before which others, also across replicas. A step that others follow from has names. A
-// step that follows from it asks for one of these names.
+// The happens-before relation between steps, including across replicas. A step that causes others has names, and a step
+// that it causes refers to one of those names.
 
 /** The fields of a step (LIVE.md) that matter here. */
 export interface ToldStep {
@@ -193,13 +196,16 @@ export interface ToldStep {
   readonly error?: string | null;
 }
 
-/** A request that was passed on, or a step that something else follows from. */
+/** Identifies a forwarded request, or a step that causes another. */
 export type StepName = string;
 
-/** Errors with which a replica may give up a request that it has passed on, without an answer of the leader. */
+/** Errors with which a replica may give up on a forwarded request without a response from the leader. */
 const GAVE_UP: ReadonlySet<unknown> = new Set(['KVD_TIMEOUT', 'KVD_OUTCOME_UNKNOWN', 'KVD_UNAVAILABLE']);
 
-/** The names of a step. @param decided the step says that a slot is chosen, and nobody knew it before */
+/**
+ * The names of a step.
+ * @param decided true if the step is the first on any replica to establish that a slot is chosen
+ */
 function namesOf(step: ToldStep, decided: boolean): StepName[] {
   const { type, replica, slot, ballot, request, as } = step;
   switch (type) {
@@ -223,10 +229,10 @@ function namesOf(step: ToldStep, decided: boolean): StepName[] {
 }
 
 /**
- * The names of the steps on other replicas that happened before this one. Those on its own replica were told
- * before it anyway.
+ * The names of the steps on other replicas that happened before this one. Those on its own replica were reported before
+ * it anyway.
  *
- * @param passedOnAs what the leader called the request that is answered; undefined: it was not passed on
+ * @param forwardedAs the leader's name for the request that is answered, or undefined if it was not forwarded
  */
 function causesOf(step: ToldStep, decided: boolean, passedOnAs: string | undefined): StepName[] {
   const { type, replica, slot, ballot = '', request, from, to, votes = [], error } = step;
@@ -266,27 +272,24 @@ export interface Reading {
   readonly atMs: number;
 }
 
-/** Times have three digits after the point. */
+/** Times have three decimal places. */
 const TOLERANCE_MS = 0.0005;
 
 /**
- * Finds by how much the clocks of replicas have to be moved so that no step comes before its cause. A clock is
- * moved only if it must be wrong, and then as little as possible.
+ * Clock skew correction: finds by how much the replicas' clocks must be shifted so that no step precedes its cause. A
+ * clock is shifted only if it must be wrong, and then as little as possible.
  */
 export class ClockShifts {
-  /** What is added to the clock of each replica. It grows until a clock is found to have been set. */
+  /** The offset added to each replica's clock. It only grows, until a clock is found to have been reset. */
   #shifts = new Map<number, number>();
-  /**
-   * For each pair of replicas, the shortest time that anything took from the first to the second, by their
-   * clocks.
-   */
+  /** For each pair of replicas, the shortest observed delay from the first to the second, by their clocks. */
   readonly #shortest = new Map<number, Map<number, number>>();
 
   of(replica: number): number {
     return this.#shifts.get(replica) ?? 0;
   }
 
-  /** The effect came after the cause. */
+  /** Records that the effect came after the cause. */
   compare(cause: Reading, effect: Reading): void {
     const { replica: from } = cause;
     const { replica: to } = effect;
@@ -294,8 +297,8 @@ export class ClockShifts {
     if (from === to || ms >= (this.#shortest.get(from)?.get(to) ?? Number.POSITIVE_INFINITY)) return;
     this.#note(from, to, ms);
     if (this.#move()) return;
-    // No shifts fit all observations, so a clock has been set meanwhile. Earlier observations mean nothing any
-    // more.
+    // No shifts fit all observations, so a clock has been reset in the meantime. Earlier observations are no longer
+    // valid.
     this.#shortest.clear();
     this.#shifts = new Map();
     this.#note(from, to, ms);
@@ -307,8 +310,8 @@ export class ClockShifts {
   }
 
   /**
-   * Moves clocks forward until every message takes some time. Returns false if that never ends; then nothing is
-   * moved.
+   * Shifts clocks forward until no message has a negative delay. Returns false if that does not converge; nothing is
+   * shifted then.
    */
   #move(): boolean {
     const shifts = new Map(this.#shifts);

@@ -1,25 +1,23 @@
-/** The steps of a replica's work that can be watched. LIVE.md has them as the console gets them. */
+/** The observable steps of a replica's work, for live tracing. LIVE.md describes them as the console receives them. */
 import type { ReplicaId, Role, Slot } from '@kvd/paxos';
 import type { ErrorCode, JsonFields, Response, Revision } from '@kvd/protocol';
 
-/**
- * The stages of a slot on one replica, in this order. `arrived`: the first of its requests came to the leader.
- */
+/** The stages of a slot on one replica, in order. `arrived` is when the first of its requests reached the leader. */
 export type SlotStage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';
 
 /**
- * Names a request in the whole cluster. A request that is passed on gets another name for each attempt, under
- * which the leader takes it.
+ * Identifies a request across the cluster. A forwarded request gets an additional name for each attempt, under which
+ * the leader handles it.
  */
 export type RequestName = string;
 
-/** Ballots are text, `counter.replica`. */
+/** Ballots are strings of the form `counter.replica`. */
 export type Step =
-  /** A request arrived. `about` says what it asks, as requestSummary() does. */
+  /** A request arrived. `about` summarizes it, as requestSummary() does. */
   | {
       readonly type: 'received';
       readonly request: RequestName;
-      /** A replica's number, for a request that it passed on. `self`: the leader's own. */
+      /** A replica's id for a request that it forwarded, or `self` for the leader's internal requests. */
       readonly from: ReplicaId | 'client' | 'self';
       readonly about: Readonly<Record<string, unknown>>;
     }
@@ -30,7 +28,7 @@ export type Step =
       /** The name that the leader gives the request. */
       readonly as: RequestName;
     }
-  /** A linearizable read asks a majority who leads; then it may be answered. */
+  /** A linearizable read asks a majority to confirm the leader; then it may be served. */
   | { readonly type: 'read'; readonly request: RequestName; readonly phase: 'asked' | 'confirmed' }
   /** `error`: the code, or null. */
   | {
@@ -39,7 +37,7 @@ export type Step =
       readonly revision: Revision | null;
       readonly error: ErrorCode | null;
     }
-  /** The leader proposes a value. A value that it found in phase 1 brings no requests. */
+  /** The leader proposes a value. A value that it found in phase 1 has no requests. */
   | {
       readonly type: 'proposed';
       readonly slot: Slot;
@@ -47,12 +45,15 @@ export type Step =
       readonly value: 'batch' | 'configuration' | 'noop';
       readonly commands: number;
       readonly bytes: number;
-      /** The requests in it whose steps are told. */
+      /** The requests in the value whose steps are recorded. */
       readonly requests: readonly RequestName[];
     }
-  /** The acceptor took the value, and its write begins. */
+  /** The acceptor has accepted the value and begins to write it (`accepted`), or the write is on disk (`durable`). */
   | { readonly type: 'accepted' | 'durable'; readonly slot: Slot; readonly ballot: string }
-  /** `votes`: the others that had it on disk, as the leader counted. A follower has none, since it was told. */
+  /**
+   * `votes`: the other replicas that had it on disk, as counted by the leader. A follower has none, since it is only
+   * notified.
+   */
   | {
       readonly type: 'chosen';
       readonly slot: Slot;
@@ -68,14 +69,14 @@ export type Step =
       readonly why: string;
       readonly votes: readonly ReplicaId[];
     }
-  /** The promise is on disk, and leaves. */
+  /** The promise is on disk, and is sent. */
   | { readonly type: 'promised'; readonly ballot: string; readonly to: ReplicaId }
   /** 0: no leader is known. */
   | { readonly type: 'following'; readonly leader: ReplicaId }
   | { readonly type: 'role-killed' | 'role-restored'; readonly role: Role }
   | { readonly type: 'started' | 'stopped' };
 
-/** A request whose further steps are told. */
+/** A request whose further steps are recorded. */
 export interface WatchedRequest {
   readonly name: RequestName;
   tell(step: Step): void;

@@ -1,6 +1,6 @@
 /**
- * Tells the recorder what this replica does, at the places where it is done. Without a recorder, or while nobody
- * watches, each step costs a comparison. Only the stages of slots are always told.
+ * Live tracing: reports this replica's steps to the recorder at the places where they happen. Without a recorder, or
+ * while there is no observer, each step costs one comparison. Only the stages of slots are always reported.
  */
 import {
   type Ballot,
@@ -28,7 +28,7 @@ interface Proposal {
 }
 
 export class Steps {
-  /** The slot and the ballot of this replica's last proposal. An `accept` that is sent again is no new step. */
+  /** The slot and the ballot of this replica's last proposal. A retransmitted `accept` is not a new step. */
   private ballot: Ballot | null = null;
   private proposedThrough: Slot = 0;
   private requests = 0;
@@ -37,11 +37,11 @@ export class Steps {
   private readonly votes = new Votes();
   private promised = '';
   private probed = '';
-  /** Why the next attempt to lead begins, if there is a better reason than silence. */
+  /** The reason for the next campaign, if there is a more specific one than the leader's silence. */
   private cause = '';
   private hadLeader = false;
 
-  /** @param recorder absent: nobody ever watches */
+  /** @param recorder if omitted, nothing is ever recorded */
   constructor(
     private readonly self: ReplicaId,
     private readonly recorder: Recorder | null = null,
@@ -94,7 +94,7 @@ export class Steps {
     if (this.recorder !== null) this.votes.onMessage(from, message);
   }
 
-  /** Called with what the core wants done now. */
+  /** Called with the core's current effects. */
   onReady({ send, persist, chosen }: Ready, isLeading: boolean): void {
     const { recorder } = this;
     if (recorder === null) return;
@@ -124,7 +124,7 @@ export class Steps {
     }
   }
 
-  /** A write of the log is on disk, and the messages leave that waited for it. */
+  /** A log write is on disk, and the messages that waited for it are sent. */
   onWritten({ entries }: Persist, after: readonly Envelope[]): void {
     const { recorder } = this;
     if (recorder === null) return;
@@ -167,9 +167,9 @@ export class Steps {
     if (this.batches.size > 0) this.batches.clear();
   }
 
-  // Elections: these are told even if nobody watches, so that one who comes later learns why this leader leads
+  // Elections. These are recorded even without an observer, so that a later one can see why this leader leads.
 
-  /** Gives the reason for the next attempt to lead. */
+  /** Sets the reason for the next campaign. */
   because(cause: string): void {
     this.cause = cause;
   }
@@ -202,7 +202,7 @@ export class Steps {
   }
 }
 
-/** What the leader calls a request that `from` passed on to it. */
+/** The leader's name for a request that `from` forwarded to it. */
 function attemptName(from: ReplicaId, forwardId: number): RequestName {
   return `${from}:f${forwardId}`;
 }
@@ -212,7 +212,7 @@ function endOf(response: Response): Pick<Extract<Step, { type: 'answered' }>, 'r
   return { revision: 'revision' in answer ? answer.revision : null, error: errorIn(response)?.code ?? null };
 }
 
-/** Notes which votes have reached this leader, so that watchers see by which votes a slot was chosen. */
+/** Tracks which votes have reached this leader, so that observers can see which votes chose a slot. */
 export class Votes {
   /** The ballot at which this replica last proposed. */
   ballot: Ballot = ZERO_BALLOT;
@@ -241,7 +241,7 @@ export class Votes {
   }
 
   /**
-   * Called when the slot is chosen. Returns the replicas whose votes were counted; null: this replica did not
+   * Called when the slot is chosen. Returns the replicas whose votes were counted, or null if this replica did not
    * propose it.
    */
   take(slot: Slot): readonly ReplicaId[] | null {
@@ -251,7 +251,7 @@ export class Votes {
   }
 }
 
-/** A message may come twice. */
+/** A message may be delivered twice. */
 function add(to: ReplicaId[] | undefined, id: ReplicaId): void {
   if (to !== undefined && !to.includes(id)) to.push(id);
 }

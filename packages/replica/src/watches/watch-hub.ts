@@ -1,32 +1,30 @@
 /**
- * Tells watchers about changes of the keys in their range: every event from the revision on that they ask
- * for, in order and each once. Replica calls it (open, onRevisions after applying, tick, …); it has no timer
- * of its own.
+ * The watch hub delivers changes to the watchers of their keys: every event from the requested revision on, in order
+ * and exactly once. Replica drives it (open, onRevisions after applying, tick, …); it has no timer of its own.
  *
- * A watcher has a **position** in the history: everything before it was told, or is not wanted. `live` is the
- * last revision that was handed to the live watchers. A watcher is
+ * A watcher has a **position** in the history: everything before it was delivered, or is not wanted. `live` is the last
+ * revision that was dispatched to the live watchers. A watcher is
  *
- *    live     if its position is above `live`. onRevisions() tells it new events. Its position may be far
- *             above, because a watch may ask for future revisions, for instance if it comes from a replica
- *             that is further.
- *    behind   otherwise. It is told from the recent revisions in memory, or from pages of the history, until
- *             its position is above `live`. Nothing is kept in memory for it alone.
+ *     live     if its position is above `live`. onRevisions() delivers new events to it. Its position may be far
+ *              above, because a watch may request future revisions, for instance if it resumes from a replica
+ *              that is further ahead.
+ *     behind   otherwise. It catches up from the recent revisions in memory, or from pages of the history, until
+ *              its position is above `live`. Nothing is kept in memory for it alone.
  *
- * Why nothing is lost or told twice:
+ * Why nothing is lost or delivered twice:
  *
- * 1. Events are told only by onRevisions() and by catching up. Both tell the events from the position on, in
- *   order, and move the position behind the last one. Events below the position are skipped, so a revision
- *   that comes again, after the state was read from disk, is not told again.
- * 2. A page of the history ends at `next`, or at the revision that the state had when it was read. The
- *   position moves exactly there. Later events are read next, or are above `live` and come with
- *   onRevisions().
- * 3. takeRevisions() gives every revision once there is a watcher. Revisions have no gaps. If one is missing,
- *   because a snapshot was installed, watchers below it do not stay live: they read the history, or end if it
- *   is compacted there.
+ * 1. Events are delivered only by onRevisions() and by catching up. Both deliver the events from the position on, in
+ *   order, and advance the position past the last one. Events below the position are skipped, so a revision that is
+ *   repeated after the state was reloaded from disk is not delivered again.
+ * 2. A page of the history ends at `next`, or at the revision that the state had when it was read. The position
+ *   advances exactly there. Later events are read next, or are above `live` and arrive with onRevisions().
+ * 3. takeRevisions() returns every revision once there is a watcher. Revisions have no gaps. If one is missing because
+ *   a snapshot was installed, watchers below it do not stay live: they read the history, or end if it is compacted
+ *   there.
  *
- * While more than 1 MiB waits for a client to read, its watchers with something to tell are stalled, and are
- * told so once. They go on when the client has read half of it, and are ended after 60 s without that. So a
- * slow client costs a bounded buffer, and costs nobody else anything.
+ * Backpressure: while more than 1 MiB is buffered for a client, its watchers with pending events are stalled, and are
+ * notified of that once. They resume when the client has read half of it, and are ended if that takes more than 60 s.
+ * So a slow client costs a bounded buffer, and does not affect other clients.
  */
 import {
   type ErrorCode,
@@ -58,16 +56,16 @@ import {
 import { MissedChanges, WatchRanges } from './watch-ranges.js';
 import { type Now, type Unknown, WatchStarts } from './watch-starts.js';
 
-/** A watcher without events is told about this often how far everything is known. */
+/** A watcher without events gets a progress notification at about this interval. */
 const PROGRESS_MS = 5_000;
 
 export interface WatchHubOptions {
   /** The length of a tick. */
   readonly tickMs?: number;
   readonly watchesMax?: number;
-  /** Time that watches stay without a leader; absent: for ever. */
+  /** How long watches stay open without a leader. Defaults to forever. */
   readonly leaderlessMs?: number;
-  /** Asks which revision the cluster has now. Without it, this state's revision counts. */
+  /** Requests the cluster's current revision. If absent, this state's revision is used. */
   readonly askNow?: (answer: (now: Now) => void) => void;
   /** The history could not be read, so the state has failed. */
   readonly onStateFailure?: (error: Error) => void;
@@ -92,12 +90,12 @@ export class WatchHub {
   private readonly reads: WatchReads;
   private readonly progress: ProgressSchedule;
   private readonly starts: WatchStarts;
-  /** The changes that watchers missed alike, while they catch up together. */
+  /** The changes that several watchers have all missed, while they catch up together. */
   private missed: MissedChanges | null = null;
   private readonly watchesMax: number;
   private readonly leaderlessTicksMax: number;
   private readonly onStateFailure: (error: Error) => void;
-  /** The last revision that was handed to the live watchers. */
+  /** The last revision that was dispatched to the live watchers. */
   private live: Revision = 0;
   private count = 0;
   /** Counts the watches of each token. */
@@ -150,7 +148,7 @@ export class WatchHub {
     const fromRevision = request.fromRevision === 0 ? this.state.revision + 1 : request.fromRevision;
     const twin = this.clients.get(sink)?.watches.get(watchId);
     if (twin !== undefined) {
-      // The messages of two watches with one id could not be told apart.
+      // The messages of two watches with the same id could not be distinguished.
       this.end(twin, {
         code: 'KVD_BAD_REQUEST',
         message: `watch id ${watchId} is used twice: both are ended`,
@@ -179,12 +177,12 @@ export class WatchHub {
     }
   }
 
-  /** Notes a change that came in: watches that are opened later have a later "now". */
+  /** Records an incoming mutation: watches that are opened later have a later "now". */
   onChange(pending: Pending): void {
     this.starts.onChange(pending);
   }
 
-  /** The question to the leader may have left. Later watches need one of their own. */
+  /** The request for the current revision may have been sent to the leader. Later watches need their own. */
   sealStarts(): void {
     this.starts.seal();
   }
@@ -223,8 +221,8 @@ export class WatchHub {
   }
 
   /**
-   * The revision up to which all watches of the sink were told everything. Null: one of them is behind. For a
-   * sink without watches, the present revision.
+   * The revision through which all events were delivered to all watches of the sink, or null if one of them is behind.
+   * For a sink without watches, the current revision.
    */
   toldThrough(sink: WatchSink): Revision | null {
     const watches = [...(this.clients.get(sink)?.watches.values() ?? [])];
@@ -267,11 +265,11 @@ export class WatchHub {
     this.reads.pump();
   }
 
-  /** The state was replaced by a snapshot, or read from disk again. */
+  /** Called when the state was replaced by a snapshot, or reloaded from disk. */
   onStateReplaced(): void {
     if (this.count === 0) return;
     const toldThrough = this.live;
-    // Drops the events that wait. They are in the history, or come again when their slots are applied again.
+    // Drops the pending events. They are in the history, or are repeated when their slots are applied again.
     this.beginToFollow();
     this.recent.clear();
     this.reads.abandon();
@@ -284,9 +282,9 @@ export class WatchHub {
   }
 
   /**
-   * This replica may never hear of new slots, because it is cut off, or was removed and its peers are gone.
-   * Its watchers would see a quiet cluster. A client that finds no better replica may come back, and waits as
-   * long again.
+   * This replica may never learn new slots, because it is partitioned, or was removed and its peers are gone. Its
+   * watchers would see an idle cluster. A client that finds no better replica may return, and gets the same timeout
+   * again.
    */
   private sendElsewhere(): void {
     this.leaderlessTicks = 0;
@@ -300,12 +298,12 @@ export class WatchHub {
       this.tracer.event('warn', 'watches-sent-elsewhere', { watches: count - this.count });
   }
 
-  /** Ends all watches, and tells each the revision from which to go on elsewhere. */
+  /** Ends all watches, and sends each the revision from which to resume elsewhere. */
   endAll(code: ErrorCode, message: string): void {
     for (const watcher of this.all()) this.end(watcher, { code, message });
   }
 
-  /** Ends the watches for which `endingOf` has a reason. */
+  /** Ends the watches for which `endingOf` returns a reason. */
   endWhere(endingOf: (sink: WatchSink, range: Pick<WatchGroup, 'from' | 'to'>) => Ending | null): void {
     for (const watcher of this.all()) {
       const ending = endingOf(watcher.client.sink, watcher.group);
@@ -313,7 +311,7 @@ export class WatchHub {
     }
   }
 
-  /** Ends all watches, and takes no more. */
+  /** Ends all watches, and accepts no more. */
   stop(): void {
     this.stopped = true;
     this.endAll('KVD_UNAVAILABLE', 'this replica is stopping');
@@ -321,7 +319,7 @@ export class WatchHub {
 
   // Live watchers
 
-  /** From now on, the state reports what each revision does. */
+  /** Makes the state report the changes of each revision from now on. */
   private beginToFollow(): void {
     this.state.watchRevisions(true);
     this.state.takeRevisions();
@@ -329,8 +327,8 @@ export class WatchHub {
   }
 
   /**
-   * Called for a revision that did too much to be told at once. The watchers of these keys read it from the
-   * history.
+   * Called for a revision that has too many changes to be delivered at once. The watchers of these keys read it from
+   * the history.
    */
   private leaveToHistory(revision: Revision, { from, to }: Pick<WatchGroup, 'from' | 'to'>): void {
     this.live = revision;
@@ -370,7 +368,7 @@ export class WatchHub {
     }
   }
 
-  /** Tells the messages until the client is clogged. False: the watcher is stalled. */
+  /** Sends the messages until the client's buffer is full. Returns false if the watcher was stalled. */
   private tellPortions(watcher: Watcher, changes: readonly Change[], portions: readonly Portion[]): boolean {
     const [first] = changes;
     if (first !== undefined) watcher.position = { revision: first.revision, index: first.index };
@@ -384,7 +382,7 @@ export class WatchHub {
     return true;
   }
 
-  // From one mode to another
+  // Mode transitions
 
   /** Decides what a watcher does next. The caller calls reads.pump() afterwards. */
   private advance(watcher: Watcher): void {
@@ -425,7 +423,7 @@ export class WatchHub {
     if (wasLive) sayBehind(watcher);
   }
 
-  /** Removes the watcher from where its mode keeps it. */
+  /** Removes the watcher from the collection for its current mode. */
   private detach(watcher: Watcher): void {
     const { mode } = watcher;
     if (mode === 'live') watcher.group.live.delete(watcher);
@@ -460,7 +458,7 @@ export class WatchHub {
       return;
     }
     if (hasCode(error, 'KVD_FUTURE_REVISION') || hasCode(error, 'KVD_UNAVAILABLE')) {
-      // The state is being read from disk or was replaced, and onStateReplaced() will follow.
+      // The state is being reloaded from disk or was replaced, and onStateReplaced() will follow.
       for (const watcher of watchers) {
         watcher.mode = 'retrying';
         this.retrying.add(watcher);
@@ -486,7 +484,7 @@ export class WatchHub {
     watcher.isFresh = false;
   }
 
-  // The end
+  // Refusing and ending watches
 
   private refusal(sink: WatchSink, request: WatchRequest, fromRevision: Revision): Ending | null {
     const { from, to } = request;
@@ -510,7 +508,7 @@ export class WatchHub {
     watcher.tell({ type: 'ended', code, message, resumeRevision });
   }
 
-  /** The revision from which the watcher would go on elsewhere. Everything below it was told. */
+  /** The revision from which the watcher would resume elsewhere. Everything below it was delivered. */
   private resumeOf({ mode, position }: Watcher): Revision {
     return mode === 'live' ? Math.max(position.revision, this.live + 1) : position.revision;
   }
@@ -539,7 +537,7 @@ function compacted(revision: Revision, restart: Revision): Ending {
   return { code: 'KVD_COMPACTED', message: `revision ${revision} is compacted, restart at ${restart}` };
 }
 
-/** Compares revision and index: the state may have gone back into a revision that was told in part. */
+/** Compares both revision and index, because the state may have gone back into a partly delivered revision. */
 function isBefore(a: HistoryPosition, b: HistoryPosition): boolean {
   return a.revision < b.revision || (a.revision === b.revision && a.index < b.index);
 }

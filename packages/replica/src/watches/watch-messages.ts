@@ -1,4 +1,4 @@
-/** Makes messages from changes, each small enough for a frame. Pure functions. */
+/** Splits changes into watch messages that each fit into a frame. Pure functions. */
 import {
   eventBytes,
   type HistoryPosition,
@@ -10,7 +10,7 @@ import {
   type WatchMessage,
 } from '@kvd/protocol';
 
-/** An event and its place in the history. */
+/** An event and its position in the history. */
 export interface Change extends HistoryPosition {
   readonly event: KvEvent;
 }
@@ -25,7 +25,7 @@ export interface Portion {
 
 /** The properties of a watcher that decide what its next message looks like. */
 interface Told {
-  /** The revision of the last event that was told. */
+  /** The revision of the last event that was delivered. */
   readonly previous: Revision;
   readonly wantsPrevious: boolean;
 }
@@ -67,8 +67,8 @@ export function portionsOf(
 }
 
 /**
- * The events of a page of the history. Their indices count from the beginning of the page, and serve only to
- * order them: a page is told as a whole.
+ * The events of a page of the history. Their indices count from the start of the page, and serve only to order them,
+ * because a page is delivered as a whole.
  */
 export function changesOfPage(revisions: readonly RevisionEvents[]): Change[] {
   return revisions.flatMap(({ revision, events }) =>
@@ -100,13 +100,13 @@ function withoutPrevious(event: KvEvent): KvEvent {
   return event.previous === null ? event : { ...event, previous: null };
 }
 
-/** Makes the messages for the same changes once, for all watchers that were told the same before. */
+/** Builds the messages for the same changes once, for all watchers in the same delivery state. */
 export class SharedPortions {
   private readonly made = new Map<string, readonly Portion[]>();
 
   constructor(private readonly end: HistoryPosition) {}
 
-  /** All lists of changes end with the same one, so their length tells them apart. */
+  /** All lists of changes end with the same change, so their length identifies them. */
   of(changes: readonly Change[], { previous, wantsPrevious }: Told): readonly Portion[] {
     if (changes.length === 0) return [];
     const key = `${changes.length} ${previous} ${wantsPrevious}`;

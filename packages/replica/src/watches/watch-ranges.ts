@@ -1,14 +1,13 @@
 /**
- * Finds the watchers that a change of a key concerns. With ten thousand watched keys or prefixes, a change
- * costs a few look-ups and not ten thousand comparisons: ranges of one key are found by the key, ranges of
- * one prefix by the prefix, and only others are compared one by one. Watchers of the same range share a
- * group.
+ * An index of watched ranges, which finds the watchers affected by a change of a key. With ten thousand watched keys or
+ * prefixes, a change costs a few lookups instead of ten thousand comparisons: single-key ranges are found by key,
+ * prefix ranges by prefix, and only the rest are compared one by one. Watchers of the same range share a group.
  */
 import type { Revision, RevisionEvents } from '@kvd/protocol';
 import { WatchGroup } from './watcher.js';
 import { type Change, keyOf } from './watch-messages.js';
 
-/** Strings with one character for each byte: they are ordered as the bytes are, and can be keys of maps. */
+/** The bounds are key strings, with one character per byte: they sort like the bytes, and can be used as map keys. */
 interface OpenRange {
   readonly from: string;
   readonly to: string;
@@ -28,8 +27,8 @@ export class WatchRanges {
   private readonly ranges = new Map<string, OpenRange>();
 
   /**
-   * The group of this range, with one more member. The bytes are copied, because they may be part of a
-   * message.
+   * Adds a member to the group of this range, and returns the group. The bytes are copied, because they may be part of
+   * a message.
    */
   join(from: Uint8Array, to: Uint8Array): WatchGroup {
     const fromText = textOf(from);
@@ -57,7 +56,7 @@ export class WatchRanges {
     }
   }
 
-  /** Visits every group whose range holds the key. */
+  /** Visits every group whose range contains the key. */
   find(key: Uint8Array, visit: (group: WatchGroup) => void): void {
     const text = textOf(key);
     const exact = this.keys.get(text);
@@ -100,7 +99,7 @@ function placeOf(from: string, to: string): Place {
   return { kind: 'range', from, to };
 }
 
-/** The lowest text above all texts with this prefix; empty: there is none. */
+/** The lowest key string above all those with this prefix, or '' if there is none. */
 function prefixEnd(prefix: string): string {
   let length = prefix.length;
   while (length > 0 && prefix.charCodeAt(length - 1) === 0xff) length -= 1;
@@ -118,7 +117,7 @@ const NONE: readonly Change[] = [];
 export class MissedChanges {
   private readonly byGroup = new Map<WatchGroup, Change[]>();
 
-  /** @param revisions all from `from` on */
+  /** @param revisions all revisions from `from` on */
   constructor(
     readonly from: Revision,
     revisions: readonly RevisionEvents[],

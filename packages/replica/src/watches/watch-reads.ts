@@ -1,7 +1,7 @@
 /**
- * Reads the history for watchers that are behind: a few reads at a time, in the order in which they were
- * asked for, so that they do not hold up each other or anything else. Watchers with the same range and
- * position share a read.
+ * Reads the history for watchers that are behind: a few reads at a time, in the order requested, so that they do not
+ * delay each other or anything else. Watchers with the same range and position share a read. This file also holds the
+ * cache of recent revisions.
  */
 import { eventBytes, type HistoryPage, KvdError, type Revision, type RevisionEvents } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
@@ -10,14 +10,14 @@ import type { Watcher } from './watcher.js';
 const AT_ONCE_MAX = 4;
 
 export interface WatchReadsHandler {
-  /** Asked when the watcher's turn has come. False: the watcher was stalled. */
+  /** Called when the watcher's read is about to start. Returns false if the watcher was stalled. */
   mayRead(watcher: Watcher): boolean;
   onPage(watchers: Iterable<Watcher>, page: HistoryPage): void;
   onReadFailed(watchers: Iterable<Watcher>, error: Error): void;
 }
 
 export class WatchReads {
-  /** By range and position, in the order of their turns. */
+  /** The waiting watchers by range and position, in FIFO order. */
   private readonly queue = new Map<string, Set<Watcher>>();
   private underWay = 0;
   private epoch = 0;
@@ -36,7 +36,7 @@ export class WatchReads {
     else sharers.add(watcher);
   }
 
-  /** The watcher does not wait any more. Its position must be the one with which it was added. */
+  /** Removes a waiting watcher. Its position must be the one with which it was added. */
   remove(watcher: Watcher): void {
     const place = placeOf(watcher);
     const sharers = this.queue.get(place);
@@ -44,13 +44,13 @@ export class WatchReads {
     if (sharers?.size === 0) this.queue.delete(place);
   }
 
-  /** Forgets the reads that are under way, because their state was replaced. */
+  /** Abandons the reads in flight, because their state was replaced. */
   abandon(): void {
     this.epoch += 1;
     this.underWay = 0;
   }
 
-  /** Begins as many reads as there is room for. */
+  /** Starts as many reads as the concurrency limit allows. */
   pump(): void {
     if (this.isPumping) return;
     this.isPumping = true;
@@ -92,7 +92,7 @@ function placeOf({ group, position, wantsPrevious }: Watcher): string {
 
 const REVISIONS_MAX = 1_024;
 const BYTES_MAX = 8 * 1024 * 1024;
-/** Memory for an event beside its bytes, and for a revision without events. */
+/** The memory overhead of an event beyond its bytes, and of a revision without events. */
 const OVERHEAD_BYTES = 64;
 
 interface Kept {
@@ -101,9 +101,9 @@ interface Kept {
 }
 
 /**
- * The last revisions, kept in memory and shared by all watchers. A watcher that reads the history catches up
- * from here at the end. From the history alone it never would while writes go on, because a read takes longer
- * than the next write.
+ * An in-memory cache of the latest revisions, shared by all watchers. A watcher that reads the history finishes
+ * catching up from here. From the history alone it would never catch up under continuous writes, because a read takes
+ * longer than the next write.
  */
 export class RecentRevisions {
   /** Without gaps, from `first` on. */
@@ -125,7 +125,7 @@ export class RecentRevisions {
     return this.kept.has(revision);
   }
 
-  /** All revisions from this one on; empty if some of them are not here. */
+  /** All revisions from this one on, or none if some of them are not cached. */
   since(revision: Revision): readonly RevisionEvents[] {
     const revisions: RevisionEvents[] = [];
     for (let at = revision, kept = this.kept.get(at); kept; at += 1, kept = this.kept.get(at))

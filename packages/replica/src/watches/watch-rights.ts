@@ -1,18 +1,18 @@
 /**
- * Logs changes of rights, and ends watches whose token has lost its right: when rights change, and when the
- * token ends. Each watch is judged by the state of this replica, which may be behind. A replica that hears no
- * leader has nothing new to tell either.
+ * Watch authorization: logs permission changes, and ends watches whose token has lost its permission, either because
+ * permissions changed or because the token expired. Each watch is authorized against this replica's state, which may
+ * lag. But a replica that has no contact with a leader has no new events to deliver either.
  */
 import { needsOfWatch, NO_TOKEN, type Refusal, type WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
 import type { Rights, StateMachine, Trace } from '../ports.js';
 import type { WatchHub } from './watch-hub.js';
 
-/** How often it looks whether a token has ended by the clock. */
+/** The interval between checks for tokens that have expired by the clock. */
 const LOOK_MS = 1_000;
 
 export class WatchRights {
-  /** The tokens that the watches were judged by. A state that was replaced has others. */
+  /** The authentication state that the watches were last authorized against. A replaced state has a different one. */
   private judged: Rights | null = null;
   private version = 0;
   private wallMs = 0;

@@ -1,24 +1,28 @@
 /**
- * Finds out where watches "from now" begin: after everything that was acknowledged before they were asked for, by
- * whichever replica, and before everything that their client asks for later.
+ * Determines the start revision of watches "from now": after everything that any replica acknowledged before the watch
+ * was requested, and before everything that its client requests later.
  *
- * Rule: the question to the leader leaves after the watch came in, and before any change that came in later.
- * Why it matters: a client that puts something right after it opened a watch must be told of that, and of nothing that
- *   it knew before.
+ * Rule: the request for the current revision is sent to the leader after the watch arrived, and before any change that
+ *   arrived later.
+ * Why it matters: a client that puts a key right after opening a watch must be notified of that put, and of nothing
+ *   that it knew before.
  *
- * A question that got lost, as with a leader that died, is asked again. By then later changes may have been made. Those
- * that came in here are waited for, and the watch begins before the first of them.
+ * A request that was lost, for instance because the leader died, is retried. By then later changes may have been made.
+ * Those that arrived at this replica are awaited, and the watch starts before the first of them.
  *
- * Watches share a question as long as no change comes in between.
+ * Watches share one request as long as no change arrives between them.
  */
 import { type ErrorCode, type Response, type Revision, revisionMade } from '@kvd/protocol';
 import type { Pending } from '../requests/pending.js';
 import type { Watcher } from './watcher.js';
 
-/** The answer to "which revision is now?". */
+/** The result of requesting the cluster's current revision. */
 export type Now =
   | { readonly type: 'revision'; readonly revision: Revision; readonly isRepeated: boolean }
-  /** Used when some member is too old to be asked: "now" is what this replica knew when the watch came in. */
+  /**
+   * Used when some member's release is too old to be asked: "now" is the revision that this replica knew when the watch
+   * arrived.
+   */
   | { readonly type: 'not-asked' }
   | { readonly type: 'unknown'; readonly code: ErrorCode; readonly message: string };
 
@@ -26,13 +30,13 @@ export type Unknown = Extract<Now, { readonly type: 'unknown' }>;
 
 interface Group {
   readonly watchers: Watcher[];
-  /** The revision of this replica when the first of them came in. */
+  /** This replica's revision when the first of the watchers arrived. */
   readonly openedAt: Revision;
-  /** Changes that came in later and are not answered. */
+  /** Changes that arrived later and are not answered yet. */
   readonly later: Set<Pending>;
   /** The first revision that a change from `later` made. */
   firstLater: Revision;
-  /** The answer to a repeated question, while changes are waited for. */
+  /** The response to a retried request, held while later changes are awaited. */
   now: Revision | null;
 }
 
@@ -43,7 +47,7 @@ export class WatchStarts {
   constructor(
     private readonly revision: () => Revision,
     private readonly askNow: (answer: (now: Now) => void) => void,
-    /** The watches begin after the revision, or end. */
+    /** Starts the watches after the revision, or ends them with the error. */
     private readonly onNow: (watchers: readonly Watcher[], now: Revision | Unknown) => void,
   ) {}
 
@@ -65,16 +69,16 @@ export class WatchStarts {
     this.askNow((now) => this.onAnswer(group, now));
   }
 
-  /** The question may have left. The next watch asks anew. */
+  /** The request may have been sent. The next watch makes a new one. */
   seal(): void {
     this.gathering = null;
   }
 
-  /** A change came in. */
+  /** Called when a change arrives. */
   onChange(pending: Pending): void {
     this.seal();
     if (this.groups.size === 0 || pending.answered) return;
-    // Only watches that still wait for "now" are affected. Changes that come in later are above it anyway.
+    // Only watches that are still waiting for "now" are affected. Changes that arrive after that are above it anyway.
     for (const group of this.groups) if (group.now === null) group.later.add(pending);
     pending.whenOver = (response) => this.onChanged(pending, revisionIn(response));
   }
@@ -82,7 +86,7 @@ export class WatchStarts {
   private onChanged(pending: Pending, revision: Revision): void {
     for (const group of this.groups) {
       if (!group.later.delete(pending)) continue;
-      // A repeated change is answered with the revision that it made long ago.
+      // A retried change is answered with the revision that it made long ago.
       if (revision > group.openedAt) group.firstLater = Math.min(group.firstLater, revision);
       this.finish(group);
     }
@@ -108,7 +112,7 @@ export class WatchStarts {
   }
 }
 
-/** The revision that a change made; 0: none, or it did not say. */
+/** The revision that a change made, or 0 if it made none or did not report it. */
 function revisionIn(response: Response | null): Revision {
   return response?.type === 'result' ? revisionMade(response.result) : 0;
 }

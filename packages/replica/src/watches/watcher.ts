@@ -1,22 +1,26 @@
 /**
- * One watch: its range, its position in the history, and its client. WatchHub decides everything about it.
+ * The state of a watch (its range, its position in the history, and its client), slow-client detection, and the
+ * schedule of progress notifications. WatchHub makes all decisions about a watch.
  */
 import type { HistoryPosition, Revision, WatchMessage, WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
 import type { Portion } from './watch-messages.js';
 
-/** A client is clogged if more than this waits to be sent, and drained if at most DRAINED_BYTES do. */
+/**
+ * Backpressure watermarks: a client is clogged if more than this is buffered for it, and drained if at most
+ * DRAINED_BYTES are.
+ */
 const BUFFERED_BYTES_MAX = 1024 * 1024;
 const DRAINED_BYTES = BUFFERED_BYTES_MAX / 2;
 
 /** A client with all its watches. */
 export class WatchClient {
   readonly watches = new Map<number, Watcher>();
-  /** Watchers that go on when the client has read. */
+  /** Watchers that resume when the client has read its buffered data. */
   readonly stalled = new Set<Watcher>();
   /**
-   * Watchers that are not created yet, in the order in which they were asked for. Clients may have nothing but this order
-   * to tell them apart.
+   * Watchers that are not created yet, in the order in which they were requested. Clients may have only this order to
+   * distinguish them.
    */
   private starting: Watcher[] = [];
   /** For how many ticks the client has not been drained while some of its watchers were stalled. */
@@ -33,7 +37,7 @@ export class WatchClient {
     this.starting.push(watcher);
   }
 
-  /** Returns the first watchers that wait for nothing more. */
+  /** Removes and returns the leading watchers that are ready to start. */
   takeReady(): readonly Watcher[] {
     const waiting = this.starting.findIndex(({ mode, isReady }) => mode === 'starting' && !isReady);
     const ready = this.starting.splice(0, waiting < 0 ? this.starting.length : waiting);
@@ -51,7 +55,7 @@ export class WatchClient {
 
 /** The watchers of one range of keys. */
 export class WatchGroup {
-  /** The watchers that get new events at once. */
+  /** The watchers that receive new events immediately. */
   readonly live = new Set<Watcher>();
   /** How many watchers the range has, live or not. */
   members = 0;
@@ -69,9 +73,15 @@ export class WatchGroup {
 }
 
 /**
- * starting: asks which revision "now" is. live: told new events at once. waiting: in the queue for the history.
- * reading: the history is being read for it. stalled: waits until its client has read. retrying: tries again at the next
- * tick. moving: between two modes. over: ended or closed.
+ * The modes of a watcher:
+ * - starting: waits for the current revision.
+ * - live: receives new events immediately.
+ * - waiting: queued for a read of the history.
+ * - reading: the history is being read for it.
+ * - stalled: waits until its client has read its buffered data.
+ * - retrying: retries at the next tick.
+ * - moving: in transition between two modes.
+ * - over: ended or closed.
  */
 export type WatcherMode =
   | 'starting'
@@ -86,17 +96,17 @@ export type WatcherMode =
 export class Watcher {
   mode: WatcherMode = 'moving';
   /**
-   * Everything before this position was told, or is not wanted. Events that do not concern a live watcher do
-   * not move it.
+   * Everything before this position was delivered, or is not wanted. Events that do not concern a live watcher do not
+   * advance it.
    */
   position: HistoryPosition;
-  /** True when it is known where the watch begins. */
+  /** True once the watch's start revision is known. */
   isReady = false;
-  /** Was the client told that this watch is behind? */
+  /** True if the client was notified that this watch is behind. */
   saidBehind = false;
-  /** True if the client was told anything since the last progress message. */
+  /** True if anything was sent to the client since the last progress message. */
   isFresh = true;
-  /** The revision of the last event told, or of `created`. The next message with events names it. */
+  /** The revision of the last event delivered, or of `created`. The next message with events includes it. */
   previous: Revision;
 
   constructor(
@@ -121,38 +131,38 @@ export class Watcher {
     this.position = next;
   }
 
-  /** Everything after the revision is wanted. */
+  /** Starts the watch with the first event after the revision. */
   beginAfter(revision: Revision): void {
     this.position = { revision: revision + 1, index: 0 };
     this.previous = revision;
     this.isReady = true;
   }
 
-  /** Everything below the revision was told, or did not concern it. */
+  /** Everything below the revision was delivered, or did not concern this watcher. */
   advanceTo(revision: Revision): void {
     if (this.position.revision < revision) this.position = { revision, index: 0 };
   }
 }
 
-/** A client that has not read for this long is told that it is behind. */
+/** A client that has not read for this long is notified that it is behind. */
 const BEHIND_MS = 1_000;
 /** After this time the stalled watches of a client are ended. */
 const TOO_SLOW_MS = 60_000;
 
 export interface SlowClientsHandler {
-  /** The client has read, and the watcher may go on. */
+  /** The client has read its buffered data, and the watcher may resume. */
   resume(watcher: Watcher): void;
-  /** Called once a tick while the client has not read. It may end the watcher. */
+  /** Called once per tick while the client has not read. It may end the watcher. */
   onWait(watcher: Watcher): void;
-  /** Tells the watcher that it is behind. */
+  /** Notifies the watcher that it is behind. */
   onBehind(watcher: Watcher): void;
   /** All stalled watches of the client are to be ended. */
   onTooSlow(client: WatchClient, message: string): void;
 }
 
 /**
- * Clients that read more slowly than their watches have events. Their watches are stalled until the client
- * has read, and ended if it does not. The bounds are here; WatchHub stalls and ends the watches.
+ * Slow-client detection, for clients that read more slowly than their watches produce events. Their watches are stalled
+ * until the client has read, and ended if it does not. The limits are here; WatchHub stalls and ends the watches.
  */
 export class SlowClients {
   private readonly clients = new Set<WatchClient>();
@@ -181,7 +191,7 @@ export class SlowClients {
   }
 
   tick(): void {
-    // A copy: a watcher that goes on and is stalled again comes back to the end of the set.
+    // Iterate over a copy: a watcher that resumes and stalls again is added back at the end of the set.
     const clients = [...this.clients];
     for (const client of clients) {
       if (client.isDrained) this.resumeAll(client);
@@ -189,7 +199,7 @@ export class SlowClients {
     }
   }
 
-  /** Resumes watchers in turn. Those for which there is no room stay in front of those that come back. */
+  /** Resumes watchers round-robin. Those that could not be resumed stay ahead of those that stall again. */
   private resumeAll(client: WatchClient): void {
     client.cloggedTicks = 0;
     for (const watcher of client.stalled) {
@@ -214,8 +224,8 @@ export class SlowClients {
 }
 
 /**
- * Decides when each watcher gets a progress message: once in a round of ticks, spread so that no tick has many of
- * them.
+ * A timer wheel for progress messages: each watcher is due once per rotation, and watchers are spread out so that no
+ * tick has many of them.
  */
 export class ProgressSchedule {
   private readonly places: Set<Watcher>[];

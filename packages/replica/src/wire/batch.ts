@@ -1,10 +1,12 @@
 /**
- * A batch of commands: what a slot of the log holds, opaque to the core. One MessagePack array:
+ * The encoding of a batch of commands, which is what a log slot holds and is opaque to the core. It is one MessagePack
+ * array:
  *
  *     [2^48 + ballot.counter, ballot.replicaId, clusterMs, wallMs, [command, …]]
  *
- * The commands are bin, exactly the bytes that clients encoded; nothing here reads them. In directories up to
- * format 3 the first number is a random one below 2^48, and the second another: their leader is not known.
+ * The commands are of type bin, exactly the bytes that clients encoded; nothing here decodes them. In data directories
+ * up to format 3, the first number is a random one below 2^48, and the second is another random number: the leader of
+ * those batches is unknown.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -17,7 +19,7 @@ import {
   REQUEST_BYTES_MAX,
 } from '@kvd/protocol';
 
-/** The ballot that a leader proposes at, as a batch keeps it. */
+/** The ballot at which a leader proposes, as stored in a batch. */
 export interface LeaderBallot {
   readonly counter: number;
   readonly replicaId: ReplicaId;
@@ -27,7 +29,7 @@ export interface Batch {
   /** Together with the slot, this identifies one attempt to propose. */
   readonly ballot: LeaderBallot;
   readonly clusterMs: ClusterMs;
-  /** Wall-clock time of the leader, for people only. */
+  /** The leader's wall-clock time, for human readers only. */
   readonly wallMs: number;
   readonly commands: readonly Uint8Array[];
 }
@@ -51,8 +53,8 @@ export const BATCH_ENCODED_BYTES_MAX =
 const writer = new MsgpackWriter();
 
 /**
- * @throws KvdError KVD_INTERNAL: over BATCH_COMMANDS_MAX or BATCH_BYTES_MAX, which the proposer has to keep
- * to
+ * @throws KvdError KVD_INTERNAL: the batch exceeds BATCH_COMMANDS_MAX or BATCH_BYTES_MAX, which the proposer must
+ *   respect
  */
 export function encodeBatch(batch: Batch): Uint8Array {
   const { ballot, clusterMs, wallMs, commands } = batch;
@@ -92,7 +94,7 @@ export function decodeBatch(bytes: Uint8Array): Batch {
 }
 
 /**
- * The ballot alone: is this the batch that I proposed?
+ * Decodes only the ballot, so that a leader can recognize the batch that it proposed.
  * @throws KvdError KVD_BAD_FRAME
  */
 export function peekBatchBallot(bytes: Uint8Array): LeaderBallot {

@@ -1,12 +1,13 @@
 /**
- * The bytes of ballots, configurations and log entries, on the wire as on disk. MessagePack arrays; numbers
- * never change:
+ * The encoding of ballots, configurations and log entries, both on the wire and on disk. They are MessagePack arrays,
+ * and the assigned numbers never change:
  *
  *     member              [replicaId, incarnation, role, address]          role: 0 voter, 1 learner, 2 witness
  *                         [replicaId, incarnation, 1, address, role to be promoted to, replaced id or 0]
- *     configuration       [clusterId, alpha, replaces, [member, …], acceptQuorum]   and from level 1 on, the level
+ *     configuration       [clusterId, alpha, replaces, [member, …], acceptQuorum]
+ *                         followed by the cluster version, if that is 1 or higher
  *
- * Refusals are KVD_BAD_FRAME; byte arrays are views on the input.
+ * Invalid input is rejected with KVD_BAD_FRAME. Decoded byte arrays are views on the input.
  */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, MemberRole, Value } from '@kvd/paxos';
 import {
@@ -46,8 +47,8 @@ const role = word<MemberRole>('role', ['voter', 'learner', 'witness']);
 let lastBallot: Ballot = { counter: 0, replicaId: 0, incarnation: '0'.repeat(32) };
 
 /**
- * Nearly all messages have the same ballot. Handing out the same object makes comparing it cheap. Written by
- * hand, because each message between replicas has one.
+ * Nearly all messages carry the same ballot, and returning the same object makes comparing it cheap. This codec is
+ * handwritten because every message between replicas has a ballot.
  */
 export const ballotCodec: Codec<Ballot> = codec(
   (out, ballot) => {
@@ -183,8 +184,8 @@ function writeConfiguration(out: MsgpackWriter, configuration: Configuration): v
 }
 
 /**
- * Refuses a configuration of a level above LEVEL. So a replica that does not understand a level stops before
- * the slot that raises it, and learns nothing of what is behind.
+ * Rejects a configuration whose cluster version is above LEVEL. So a replica that does not support a cluster version
+ * stops before the slot that raises it, and learns nothing after it.
  */
 function readConfiguration(reader: MsgpackReader): Configuration {
   const { width } = plainConfiguration;

@@ -1,10 +1,9 @@
 /**
- * The messages between replicas, and their bytes. Those of the core are described in @kvd/paxos.
+ * The messages between replicas, and their encoding. Those of the core are described in @kvd/paxos.
  *
- * The first ws message either way is one peer-hello; every later one is a
- * concatenation of messages, each one MessagePack array `[number, marker, fields…]`, where `marker` is the
- * sender's last durable marker (S5). Numbers never change. What does not fit the table is refused with
- * KVD_BAD_FRAME, and the link is closed.
+ * The first WebSocket message in each direction is one peer-hello. Every later one is a concatenation of messages, each
+ * a MessagePack array `[number, marker, fields…]`, where `marker` is the sender's last durable marker (S5). Message
+ * numbers never change. Anything that does not match the table is rejected with KVD_BAD_FRAME, and the link is closed.
  */
 import type {
   Accept,
@@ -57,57 +56,53 @@ import {
 import { ballotCodec, configurationsCodec, logEntryCodec, valueBytesHint, valueCodec } from './log-codec.js';
 
 /**
- * The first frame of a connection between replicas, in both directions. If the two do not fit together, the
- * connection ends.
+ * The handshake: the first frame of a connection between replicas, in both directions. If the two are incompatible, the
+ * connection is closed.
  */
 export interface PeerHello {
   readonly type: 'peer-hello';
   readonly protocolVersion: number;
-  /** Empty before the founding configuration is known, which fits any cluster. */
+  /** Empty until the founding configuration is known, which matches any cluster. */
   readonly clusterId: ClusterId;
   readonly replicaId: ReplicaId;
   readonly incarnation: Incarnation;
   /** HOST:PORT where the sender listens. */
   readonly address: string;
   /**
-   * The founding list, `ID=HOST:PORT,…` sorted by id. A peer that was founded with other members is refused.
-   * Empty: not known.
+   * The founding list, `ID=HOST:PORT,…` sorted by id, or '' if unknown. A peer that was founded with other members is
+   * refused.
    */
   readonly founding: string;
 }
 
 /**
- * HTTP header with the sender's level, in the request that begins the connection and in its answer. It is not
- * in the hello because release 0.1.0 refuses a hello with another field, but ignores headers that it does not
- * know.
+ * The HTTP header with the cluster version that the sender supports, in the upgrade request and in its response. It is
+ * not in the hello because release 0.1.0 rejects a hello with an extra field, but ignores unknown headers.
  */
 export const LEVEL_HEADER = 'kvd-level';
 /** The id of the replica that the sender expects at this address. */
 export const DIALLED_HEADER = 'kvd-dialled';
 
 /**
- * The state of a replica. Replicas send it to the leader, or to all when they know none; the leader sends its
- * own to all (MEMBERSHIP.md).
+ * A replica's progress and health. Replicas send it to the leader, or to all peers when they know no leader; the leader
+ * sends its own to all (MEMBERSHIP.md).
  */
 export interface Report {
   readonly type: 'report';
   /** Its disk holds every chosen value up to this slot, except those that a durable state has replaced. */
   readonly durableThrough: Slot;
-  /**
-   * From an established leader: the disks of all voters with data hold everything up to this slot (W1). 0
-   * otherwise.
-   */
+  /** From an established leader: the disks of all data voters hold everything up to this slot (W1). 0 otherwise. */
   readonly heldThrough: Slot;
-  /** Where the latest configuration was chosen that heldThrough takes into account. */
+  /** The slot of the latest configuration that heldThrough takes into account. */
   readonly heldSlot: Slot;
   /**
-   * How long a synced write takes at the moment, including the time that it waits, in ms. Null: the log takes no
-   * writes, so the replica cannot vote.
+   * The current latency of a synced write in ms, including its waiting time. Null if the log accepts no writes, so the
+   * replica cannot vote.
    */
   readonly slowMs: number | null;
   /** The replica keeps no state, so it can only be a witness. */
   readonly witness: boolean;
-  /** The replicas that it is connected with. */
+  /** The replicas that it is connected to. */
   readonly hears: readonly Identity[];
 }
 
@@ -130,7 +125,7 @@ const round = uint('round');
 const chosenThrough = uint('chosen through');
 const incarnation = identifier('incarnation');
 const forwardId = uint('forward id');
-/** With the shortest header, as others write it. */
+/** Encoded with the shortest header, as other encoders do. */
 const topic: Codec<string> = codec(
   (out, text) => out.cutStr(text, Buffer.byteLength(text)),
   (reader) => reader.readStr('topic', 64),
@@ -149,7 +144,7 @@ const digest: Codec<Digest> = codec(
 );
 const chosenEntry: Codec<ChosenEntry> = record('chosen entry', { slot, value: valueCodec });
 
-/** The replica that passes a request on has checked it: a bad one is the peer's fault, not the client's. */
+/** The forwarding replica has already validated the request, so a bad one is the peer's fault, not the client's. */
 const forwarded: Codec<Request> = codec(
   (out, request) => requestCodec.write(out, request),
   (reader) => {
@@ -163,7 +158,9 @@ const forwarded: Codec<Request> = codec(
   },
 );
 
-/** In place of `slowMs`: the log takes no writes. Older releases take it for a very slow disk. */
+/**
+ * The value of `slowMs` which means that the log accepts no writes. Older releases interpret it as a very slow disk.
+ */
 const FOR_EVER_MS = 2 ** 32 - 1;
 
 const reportFields = packed<Omit<Report, 'type' | 'slowMs'> & { readonly slowMs: number }>('report', 0, {
@@ -183,7 +180,7 @@ const report: Codec<Report> = codec(
   reportFields.width,
 );
 
-// Leaders and followers send little else than these, so they are written by hand.
+// These make up most of the traffic between leaders and followers, so their codecs are handwritten.
 
 const accept: Codec<Accept> = codec(
   (out, message) => {
@@ -202,7 +199,7 @@ const accept: Codec<Accept> = codec(
   4,
 );
 
-/** A heartbeat, or an answer to one. */
+/** The codec of a heartbeat, or of a response to one. */
 function beat<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(type: M['type']): Codec<M> {
   return codec<M>(
     (out, message) => {
@@ -223,18 +220,21 @@ function beat<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(type: M['type
   );
 }
 
-/** The messages that are not the core's, and whose types follow from their fields. */
+/** The messages that do not belong to the core. Their types are derived from their fields. */
 const OWN_MESSAGES = {
   /** A request that is forwarded to the leader. The leader forwards it no further. */
   forward: [15, { forwardId, request: forwarded }],
   'forward-reply': [16, { forwardId, response: responseCodec }],
-  /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Sent again if it is not answered. */
+  /** Requests a snapshot (`snapshotId` 0, `sequence` 0), or its next chunk. Retransmitted if there is no response. */
   'snapshot-fetch': [
     17,
     {
       snapshotId,
       sequence,
-      /** Sent by a witness, which needs no state: only how far the sender's log is cut, and the configurations there (W2). */
+      /**
+       * Set by a witness, which needs no state: only how far the log is truncated at the snapshot's sender, and the
+       * configurations at that slot (W2).
+       */
       headOnly: bool('head only'),
     },
   ],
@@ -248,7 +248,7 @@ const OWN_MESSAGES = {
       slot,
       /** In ascending order: the configurations that S9 requires. */
       configurations: configurationsCodec,
-      /** Records in the form of the state machine. At most PAGE_BYTES_MAX, and one record that exceeds it. */
+      /** Records in the state machine's format. At most PAGE_BYTES_MAX, plus one record that exceeds it. */
       records: bin('records', SNAPSHOT_RECORDS_BYTES_MAX),
     },
   ],
@@ -256,29 +256,35 @@ const OWN_MESSAGES = {
   'snapshot-gone': [19, { snapshotId }],
   report: [20, report],
   /**
-   * Tells a replica that it was removed and is no longer needed. The configuration chosen in `slot` does not contain it.
-   * `incarnation` is the directory that was removed. A new one under the same id is not meant.
+   * Notifies a replica that it was removed and is no longer needed. The configuration chosen in `slot` does not contain
+   * it. `incarnation` identifies the removed data directory; a new one under the same id is not affected.
    */
   dismissed: [21, { slot, incarnation }],
-  /** A forward for a client that has shown a token. Only members of level 2 and above get it. */
+  /**
+   * A forwarded request of a client that presented a token. Sent only to members that support cluster version 2 or
+   * higher.
+   */
   'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwarded }],
   /**
-   * A message that the daemon of one replica sends to the daemon of another: they tell each other of their work. The
-   * protocol needs none of it. Only members of level 3 and above get it.
+   * A message from the daemon of one replica to the daemon of another, with which they report their work to each other.
+   * The protocol does not depend on it. Sent only to members that support cluster version 3 or higher.
    */
   'owner-message': [23, { topic, body: bin('body', OWNER_MESSAGE_BYTES_MAX) }],
   /**
-   * A forward-reply to members of level 5 and above. The receiver passes the answer on only after it has applied the slots
-   * that the answer depends on.
+   * A forward-reply for members that support cluster version 5 or higher. The receiver relays the response only after
+   * it has applied the slots that the response depends on.
    */
   'forward-answer': [
     26,
     {
       forwardId,
       response: responseCodec,
-      /** The ballot at which the sender leads. Counter 0: it no longer leads, and its entries say nothing about ours. (S4) */
+      /**
+       * The ballot at which the sender leads. Counter 0 means that it no longer leads, and its entries imply nothing
+       * about ours. (S4)
+       */
       ballot,
-      /** The sender's state when it answered. All slots through this one are chosen. */
+      /** The sender's applied slot when it responded. All slots through this one are chosen. */
       appliedThrough: uint('applied through'),
     },
   ],
@@ -353,7 +359,7 @@ export function decodePeerHello(bytes: Uint8Array): PeerHello {
   return { type: 'peer-hello', ...theirs };
 }
 
-/** The bytes of one message. A frame is the bytes of several, joined. */
+/** Encodes one message. A frame is the concatenation of several. */
 export function encodePeerMessage(marker: number, message: PeerMessage): Uint8Array {
   writer.begin(bytesHint(message));
   const rest = messages.begin(writer, message);
@@ -364,7 +370,7 @@ export function encodePeerMessage(marker: number, message: PeerMessage): Uint8Ar
 
 /**
  * Reads a frame message by message, in order. Byte arrays in the messages are views on the frame.
- * @throws KvdError KVD_BAD_FRAME: the link is to be closed; the messages before the bad one were handed over
+ * @throws KvdError KVD_BAD_FRAME: the link must be closed; the messages before the bad one were delivered
  */
 export function decodePeerFrame(bytes: Uint8Array, onEnvelope: (envelope: PeerEnvelope) => void): void {
   const reader = new MsgpackReader(bytes);

@@ -1,6 +1,6 @@
 /**
- * Cores that get something wrong. Most go by a wrong rule (`Rules` of @kvd/paxos); the others change what
- * goes into the core or comes out of it, through its public methods.
+ * Deliberately faulty Paxos cores, for planted bugs. Most follow an incorrect rule (`Rules` of @kvd/paxos); the others
+ * alter the core's inputs or outputs through its public methods.
  */
 import {
   type ConfigurationHistory,
@@ -19,7 +19,7 @@ import {
 } from '@kvd/paxos';
 import type { Parts } from '../parts.js';
 
-/** Makes all replicas go by these rules instead of the right ones. */
+/** Makes all replicas follow these rules instead of the correct ones. */
 export function withRules(rules: Partial<Rules>): Parts {
   return { core: (options, log) => new PaxosNode({ ...options, rules }, log) };
 }
@@ -28,7 +28,7 @@ export function withCore(BrokenCore: typeof PaxosNode): Parts {
   return { core: (options, log) => new BrokenCore(options, log) };
 }
 
-/** `spoil` replaces methods of the history of configurations that the core goes by. */
+/** `spoil` replaces methods of the configuration history that the core uses. */
 export function withHistory(
   spoil: (history: ConfigurationHistory) => void,
   rules: Partial<Rules> = {},
@@ -42,7 +42,7 @@ export function withHistory(
   };
 }
 
-/** Changes each input before the core hears it. */
+/** Transforms each input before the core receives it. */
 export function hearing(change: (input: Input) => Input): Parts {
   return withCore(
     class extends PaxosNode {
@@ -66,7 +66,7 @@ export class HidingCore extends PaxosNode {
   }
 }
 
-/** Takes every replica with the number of a member for that member, whatever disk it has. */
+/** Treats any replica that has a member's id as that member, regardless of its incarnation (its disk). */
 export class DiskBlindCore extends PaxosNode {
   constructor(options: NodeOptions, log: RecoveredLog) {
     super(options, log);
@@ -153,7 +153,7 @@ const NOTHING: Ready = {
   snapshotFrom: null,
 };
 
-/** Confirms the reads of an established leader without asking anybody. */
+/** Confirms an established leader's reads without a read round. */
 export class UnaskingCore extends PaxosNode {
   private unasked: ConfirmedRead[] = [];
 

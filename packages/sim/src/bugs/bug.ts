@@ -1,32 +1,29 @@
 /**
- * What a planted bug is, and how it replaces methods of the product. The core and the replica have public places for
- * that: `Rules`, and the methods of their parts. The store has none, so the private parts that bugs use are declared
- * here.
+ * The definition of a planted bug, and helpers that monkey-patch production methods. The core and the replica have
+ * public extension points for this: `Rules`, and the methods of their components. The store has none, so the private
+ * members that bugs use are declared here.
  */
 import type { CommandResult, LeaseId, TxnCommand } from '@kvd/protocol';
 import type { KvState } from '@kvd/store';
 import type { Parts } from '../parts.js';
 
-/** A name, what goes wrong, the runs that show it, and the parts that get it wrong. */
+/** A planted bug: its name, a description, the runs that expose it, and the faulty components. */
 export interface Bug extends Parts {
   readonly name: string;
   readonly title: string;
-  /** The size of the cluster that shows the bug. Absent: any. */
+  /** The cluster size that exposes the bug. Default: any size. */
   readonly replicas?: number;
-  /** The scenario that shows the bug. Absent: any seed may show it. */
+  /** The scenario that exposes the bug. If absent, any seed may expose it. */
   readonly scenario?: string;
-  /**
-   * For a rare bug, the seed that showed it last. It is tried before all others, and replaced when runs have
-   * changed.
-   */
+  /** For a rare bug, the seed that last exposed it. It is tried first, and must be updated when runs change. */
   readonly seed?: number;
 }
 
-/** Makes the method that takes the place of `original`, for a call on `self`. */
+/** Creates the method that replaces `original` for a call on `self`. */
 type Wrapper<T, Name extends keyof T> = (original: T[Name], self: T) => T[Name];
 type Method = (...args: unknown[]) => unknown;
 
-/** Replaces a method of an object. Returns a function that puts the original back. */
+/** Replaces a method of an object. Returns a function that restores the original. */
 export function wrap<T, Name extends keyof T>(owner: T, name: Name, wrapper: Wrapper<T, Name>): () => void {
   const original = owner[name];
   if (typeof original !== 'function') throw new Error(`there is no method ${String(name)} to replace`);
@@ -38,7 +35,10 @@ export function wrap<T, Name extends keyof T>(owner: T, name: Name, wrapper: Wra
   };
 }
 
-/** Replaces a method in the class of what `find` returns, until the run is over. All replicas have the bug. */
+/**
+ * Replaces a method on the prototype of the object that `find` returns, until the run ends. The bug affects all
+ * replicas.
+ */
 export function inClass<T, Name extends keyof T>(
   find: (state: KvState) => T,
   name: Name,

@@ -1,4 +1,4 @@
-/** Bugs in the core: what promises, votes, ballots and chosen values mean. */
+/** Planted bugs in the Paxos core: the handling of promises, votes, ballots and chosen values. */
 import { compareBallots, majorityOf, RULES, votersOf } from '@kvd/paxos';
 import {
   DiskBlindCore,

@@ -1,11 +1,13 @@
-/** Bugs of the data model: leases, watches, compaction, snapshots of both, transactions, outcomes. */
+/**
+ * Planted bugs in the data model: leases, watches, compaction, their handling in snapshots, transactions and outcomes.
+ */
 import { leaseNumber } from '@kvd/protocol';
 import type { KvState } from '@kvd/store';
 import { afterInstall } from '../machine/observed-storage.js';
 import type { Parts } from '../parts.js';
 import { type Bug, inClass, insideOf, type ModelInside, modelOf, type StateInside, wrap } from './bug.js';
 
-/** The scenario that shows most of these bugs. */
+/** The scenario that exposes most of these bugs. */
 const scenario = 'data-model';
 const onceOf = (state: KvState): ModelInside['once'] => modelOf(state).once;
 const EPOCH_MS = 1_700_000_000_000;
@@ -15,7 +17,7 @@ function forget({ sessions }: ModelInside['once'], id: number, sequence: number)
   if (session !== undefined) sessions.forget(session, sequence);
 }
 
-/** Removes the history on the disk up to the revision that `through` returns. */
+/** Compacts the on-disk history up to the revision that `through` returns. */
 function compactingThrough(through: (state: StateInside) => number): Parts {
   return inClass(insideOf, 'compactMore', (compactMore, state) => () => {
     state.diskHead = { ...state.diskHead, compactRevision: through(state) };
@@ -55,7 +57,7 @@ export const DATA_BUGS: readonly Bug[] = [
       model.clusterMs = clusterMs;
     }),
   },
-  // Both bugs of watchers spare the reads of the history that want previous values.
+  // Neither watch bug affects history reads that request previous values.
   {
     name: 'watch-changeover',
     title: 'a watcher that has read the history goes on with new events, and misses those between',

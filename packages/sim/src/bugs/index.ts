@@ -1,4 +1,7 @@
-/** All planted bugs, and the search for a seed that shows one. */
+/**
+ * The list of all planted bugs (mutation testing for the invariant checkers), and the search for a seed that exposes
+ * one.
+ */
 import type { Violation } from '../judges/violation.js';
 import { planOf } from '../scenarios/index.js';
 import { simulate } from '../run/world.js';
@@ -12,7 +15,7 @@ import { SENDER_BUGS } from './sender-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
 import { WRITE_AHEAD_BUGS } from './write-ahead-bugs.js';
 
-/** The bugs that the simulator has to find. */
+/** The bugs that the simulator must detect. */
 export const PLANTED_BUGS: readonly Bug[] = [
   ...CORE_BUGS,
   ...STORAGE_BUGS,
@@ -25,13 +28,13 @@ export const PLANTED_BUGS: readonly Bug[] = [
 ];
 
 export interface Hunt {
-  /** The seed that showed the bug; null: none did. */
+  /** The seed that exposed the bug, or null if none did. */
   readonly seed: number | null;
   readonly seeds: number;
   readonly violation: Violation | null;
 }
 
-/** Runs seeds with the bug until one fails: first the one that is noted with the bug, then 1, 2, 3, … */
+/** Runs seeds with the bug planted until one fails: first the seed recorded with the bug, then 1, 2, 3, … */
 export async function hunt(bug: Bug, seedsMax: number): Promise<Hunt> {
   const first = bug.seed === undefined ? [] : [bug.seed];
   const others = Array.from({ length: seedsMax - first.length }, (_, i) => i + 1);

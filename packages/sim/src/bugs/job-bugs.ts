@@ -1,8 +1,11 @@
-/** Bugs of queues: what the state does by itself after a change, and what time brings. */
+/**
+ * Planted bugs in job queues: the job dispatch that the state machine performs after a change, and time-driven
+ * transitions.
+ */
 import type { KvState } from '@kvd/store';
 import { type Bug, inClass, modelOf } from './bug.js';
 
-// The private parts of the state that these bugs use.
+// The private members of the state machine that these bugs use.
 
 interface Draft {
   delete(key: string): void;

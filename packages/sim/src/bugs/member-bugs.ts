@@ -1,5 +1,6 @@
 /**
- * Bugs of membership: from when on a replica votes, when it has caught up, and what a witness may forget.
+ * Planted bugs in membership changes: when a replica starts voting, when it counts as caught up, and what a witness may
+ * discard.
  */
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';
@@ -13,7 +14,7 @@ function configurationBefore(history: ConfigurationHistory, slot: Slot): Configu
   return history.all[index - 1]?.configuration ?? now;
 }
 
-/** Adds the members that left to the configuration. The quorum stays as large as before. */
+/** Adds the removed members back to the configuration, without changing the quorum size. */
 function withThoseWhoLeft(history: ConfigurationHistory, slot: Slot): Configuration | null {
   const now = history.at(slot);
   const before = configurationBefore(history, slot);
@@ -24,7 +25,7 @@ function withThoseWhoLeft(history: ConfigurationHistory, slot: Slot): Configurat
   return { ...now, members: [...now.members, ...left], acceptQuorum: phase2Size(now) };
 }
 
-/** Lets former members vote, and sends them what is voted on. */
+/** Lets former members vote, and sends them the proposals. */
 function keepThoseWhoLeft(history: ConfigurationHistory): void {
   wrap(
     history,
@@ -37,7 +38,7 @@ function keepThoseWhoLeft(history: ConfigurationHistory): void {
   });
 }
 
-/** Treats every cut as one behind the replica's own state, never as one by a snapshot. */
+/** Treats every log truncation as following the replica's own state, never as caused by installing a snapshot. */
 function forgetInstalls({ driver }: Replica): void {
   Object.defineProperty(driver, 'installedThrough', { get: () => 0, set() {} });
 }
@@ -137,7 +138,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     },
     replica: forgetInstalls,
   },
-  // The voters of a new configuration are not asked what they promised and accepted. (S11)
+  // Skips phase 1 with the voters of a new configuration, so their promises and accepted values are unknown. (S11)
   {
     name: 'unasked-voters',
     title: 'a leader proposes in the slots of a new configuration without promises of its prepare quorum',

@@ -1,7 +1,7 @@
 /**
- * Bugs that the product had until the simulator found them, put back in. Each title names the seed that found
- * the bug. The simulator has changed since and makes other plans from the same seeds, so the bugs are kept,
- * and not the seeds.
+ * Regression bugs: real bugs that the simulator found in kvd, reintroduced as planted bugs. Each title names the seed
+ * that found the bug. The simulator now generates different plans from those seeds, so the bugs are preserved rather
+ * than the seeds.
  */
 import { type Bug, wrap } from './bug.js';
 

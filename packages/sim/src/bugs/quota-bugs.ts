@@ -1,9 +1,9 @@
-/** Bugs of quotas: usage that is counted wrongly, and limits that are not enforced. */
+/** Planted bugs in quotas: miscounted usage, and limits that are not enforced. */
 import type { KvState } from '@kvd/store';
 import { afterInstall } from '../machine/observed-storage.js';
 import { type Bug, inClass, modelOf } from './bug.js';
 
-/** The private parts of the state that these bugs use. */
+/** The private members of the state machine that these bugs use. */
 interface Accounts {
   count(key: string, record: unknown, sign: 1 | -1): void;
   countAnew(): unknown;

@@ -1,4 +1,4 @@
-/** Bugs of the Sender, the core of `@kvd/client`. */
+/** Planted bugs in `Sender`, the core of `@kvd/client`. */
 import { type Line, Sender, Session } from '@kvd/protocol';
 import { type Bug, inClass } from './bug.js';
 

@@ -1,4 +1,7 @@
-/** Bugs of the log, the state and the driver: what is on disk, what is applied, and what is answered. */
+/**
+ * Planted bugs in the log, the state machine and the driver: what is durable, what is applied, and what is
+ * acknowledged.
+ */
 import { ZERO_BALLOT } from '@kvd/paxos';
 import { type KvState, Verification } from '@kvd/store';
 import { type Bug, inClass, insideOf, modelOf, wrap } from './bug.js';

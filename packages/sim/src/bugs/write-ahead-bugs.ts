@@ -1,4 +1,4 @@
-/** Bugs of the write-ahead file: one for each of its rules (ARCHITECTURE, "The write-ahead file"). */
+/** Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead file"). */
 import type { LogStore } from '@kvd/replica';
 import { type AheadFile, WRITE_AHEAD_LEVEL, WriteAhead, writesIn } from '@kvd/store';
 import { type Bug, inClass, wrap } from './bug.js';
@@ -17,7 +17,7 @@ interface LogInside {
 const insideOf = (log: LogStore): LogInside => log as unknown as LogInside;
 const anyAhead = (): AheadInside => Object.create(WriteAhead.prototype);
 
-/** Makes a log write as it would at this level, whatever its identity file says. */
+/** Makes a log write as it would at this cluster version, regardless of its identity file. */
 export function writeAsAtLevel(log: LogStore, level: number): void {
   wrap(insideOf(log).parts, 'noteLevel', (noteLevel) => (noted) => {
     noteLevel(noted);

@@ -1,6 +1,6 @@
 /**
- * Runs many seeds in one or several threads and collects what failed. Of N threads, each runs every Nth seed,
- * so the seeds that run do not depend on how fast the threads are.
+ * Runs a range of seeds on one or more worker threads and collects the failures. With N threads, each runs every Nth
+ * seed, so the set of seeds does not depend on thread timing.
  */
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
@@ -16,7 +16,7 @@ export interface SeedRange {
   readonly scenario: string | null;
 }
 
-/** What is reported of one seed. */
+/** The result reported for one seed. */
 export interface SeedResult {
   readonly seed: number;
   readonly replicas: number;

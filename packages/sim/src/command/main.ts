@@ -1,6 +1,6 @@
 /**
- * The command kvd-sim: runs seeds, shows progress, shrinks failures and prints them. Results go to stdout,
- * everything else to stderr.
+ * The kvd-sim command: runs seeds, shows progress, and shrinks and prints failures. Results go to stdout, everything
+ * else to stderr.
  */
 import { writeFile } from 'node:fs/promises';
 import { runSeeds, type SeedResult } from './campaign.js';
@@ -18,7 +18,7 @@ export const EXIT = { ok: 0, safety: 1, usage: 2, liveness: 6 } as const;
 const SHRINK_RUNS_MAX = 400;
 type Run = typeof simulate;
 
-/** After many seeds, only the first failures are shrunk and printed in full. */
+/** When running many seeds, only this many failures are shrunk and printed in full. */
 const TOLD_MAX = 5;
 
 /** Runs the command line and returns the exit status. `run` runs a plan; tests pass one that plants a bug. */
@@ -55,7 +55,7 @@ async function runOne(options: SimOptions, run: Run): Promise<number> {
   const wantsAll = selection.faults === null && selection.operations === null;
   if (options.shrink && wantsAll) {
     const smaller = await tellShrunk(options, whole, outcome, run);
-    // There is less to look at, and it breaks the same rule.
+    // Record the shrunk run instead: it is shorter and violates the same rule.
     if (records) await writeRecording(traceFile, await run(select(whole, smaller), { records }));
   }
   return EXIT[outcome.violation.kind];
@@ -93,7 +93,10 @@ async function writeRecording(file: string, { recording = [] }: Outcome): Promis
   await writeFile(file, recording.map((line) => `${JSON.stringify(line)}\n`).join(''));
 }
 
-/** Prints a smaller run that fails in the same way, and the command that replays it. Returns its parts. */
+/**
+ * Prints a smaller run that fails in the same way, and the command that replays it. Returns the selected faults and
+ * operations.
+ */
 async function tellShrunk(options: SimOptions, plan: Plan, outcome: Outcome, run: Run): Promise<Selection> {
   process.stderr.write(`shrinking seed ${plan.seed} …\n`);
   const { selection, runs, outcome: small } = await shrink(plan, outcome, run, SHRINK_RUNS_MAX);

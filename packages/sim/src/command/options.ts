@@ -1,4 +1,4 @@
-/** The command line of kvd-sim. Unknown options are errors. */
+/** Parses the command line of kvd-sim. Unknown options are errors. */
 import { parseArgs } from 'node:util';
 import { SCENARIOS, scenarioNamed } from '../scenarios/index.js';
 import { times } from '../run/random.js';
@@ -12,7 +12,7 @@ export interface SimOptions {
   readonly scenario: string | null;
   readonly jobs: number;
   readonly trace: boolean;
-  /** The file for the trace that the console plays; null: none. */
+  /** The file to which to write the trace for playback in the console, or null for none. */
   readonly traceFile: string | null;
   readonly shrink: boolean;
   readonly selection: Selection;
@@ -140,7 +140,7 @@ function indices(name: string, text: string | undefined): number[] | null {
   });
 }
 
-/** Writes a list of numbers as `indices` reads it. */
+/** Formats a list of numbers in the syntax that `indices` parses. */
 export function formatIndices(list: readonly number[]): string {
   const firsts = list.filter((number) => !list.includes(number - 1));
   const lasts = list.filter((number) => !list.includes(number + 1));

@@ -1,4 +1,4 @@
-/** Shows how far a campaign is: as a bar on a terminal, elsewhere as a line now and then. */
+/** Reports the progress of a multi-seed run: as a progress bar on a terminal, otherwise as periodic lines. */
 
 const BAR_WIDTH = 30;
 const TERMINAL_EVERY_MS = 100;

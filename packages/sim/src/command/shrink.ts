@@ -1,16 +1,15 @@
 /**
- * Shrinks a failing run: leaves out faults, then operations, by halves, quarters and so on, as long as the
- * rest still fails in the same way. (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing
- * Input)
+ * Shrinks a failing run by delta debugging: removes faults, then operations, in halves, quarters and so on, as long as
+ * the remainder still fails in the same way. (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input)
  */
 import { type Plan, select } from '../plan/plan.js';
 import type { Outcome } from '../run/outcome.js';
 
 export interface Shrunk {
-  /** The faults and operations that are enough, by index. */
+  /** The indices of the faults and operations that suffice to reproduce the failure. */
   readonly selection: Readonly<Record<'faults' | 'operations', readonly number[]>>;
   readonly outcome: Outcome;
-  /** Number of runs that it took. */
+  /** The number of runs that shrinking took. */
   readonly runs: number;
 }
 

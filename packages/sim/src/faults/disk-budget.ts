@@ -1,27 +1,27 @@
 /**
- * Decides whether a disk may be lost now without losing anything for good. It counts the disks of all
- * machines and is exactly as tight as the promise: every configuration that is in force, or may come into
- * force, survives the loss of as many disks as it says. A disk that was lost counts until its replica has
- * been admitted again and that change is done (MEMBERSHIP.md).
+ * The fault budget for disk loss: decides whether a disk can be destroyed now without permanent data loss. It considers
+ * the disks of all machines and is exactly as strict as kvd's guarantee: every configuration that is or may come into
+ * force survives the loss of its stated number of disks. A lost disk counts against the budget until its replica has
+ * been readmitted and that membership change is complete (MEMBERSHIP.md).
  */
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../judges/configurations.js';
 import type { Host } from '../machine/host.js';
 import type { Cluster } from '../run/cluster.js';
 
-/** What the budget needs of the world. */
+/** The parts of the simulated world that the budget uses. */
 interface BudgetedWorld extends Cluster {
-  /** Says which configurations may soon follow the latest one. */
+  /** Returns the configurations that may soon follow the latest one. */
   readonly operator: { prospects(latest: Configuration): Configuration[] };
 }
 
 export class DiskBudget {
-  /** When a disk was lost last. */
+  /** The time of the most recent disk loss. */
   lastLossMs = Number.NEGATIVE_INFINITY;
 
   constructor(private readonly world: BudgetedWorld) {}
 
-  /** Spends the disk of this machine, if it may be wiped or damaged. Otherwise returns false. */
+  /** Charges this machine's disk to the budget if it may be wiped or damaged. Otherwise returns false. */
   spend(host: Host): boolean {
     if (!this.allows(host)) return false;
     this.lastLossMs = this.world.clock.nowMs;
@@ -45,8 +45,8 @@ export class DiskBudget {
   }
 
   /**
-   * True when the disk of this incarnation exists and is whole. A twin has its disk for a while only, so it
-   * does not count.
+   * True if this incarnation's disk exists and is intact. The disk of a duplicate incarnation exists only temporarily,
+   * so it does not count.
    */
   holds({ replicaId, incarnation }: Member): boolean {
     return this.world.hosts.some(
@@ -55,9 +55,9 @@ export class DiskBudget {
   }
 
   /**
-   * True when another founder knows that the cluster exists. Blank founders would found a new cluster.
-   * Without such a founder the machine has to be started as one that joins, as an operator would do
-   * (docs/MEMBERS.md).
+   * True if another founding member has a record that the cluster exists. Founding members with empty disks would
+   * bootstrap a new cluster, so without such a member the machine must be started in join mode, as an operator would
+   * start it (docs/MEMBERS.md).
    */
   isRemembered(host: Host): boolean {
     const { votes, founders } = this.world;
@@ -71,7 +71,7 @@ export class DiskBudget {
     );
   }
 
-  /** Configurations that may replace the latest one before anybody can object. */
+  /** The configurations that may replace the latest one before it can be prevented. */
   private prospects(): Configuration[] {
     const { votes, operator, machines } = this.world;
     const { latest } = votes.chain;
@@ -86,9 +86,9 @@ export class DiskBudget {
   }
 
   /**
-   * True when the founding survives the loss of this disk. The founding needs all founders, and no write is
-   * acknowledged before it (S11). So every other founder must have it on disk. Memory does not count: a power
-   * cut may come at the same time.
+   * True if the founding configuration survives the loss of this disk. Bootstrapping requires all founding members, and
+   * no write is acknowledged before it completes (S11), so every other founding member must have the configuration on
+   * disk. Having it in memory is not enough, because a power failure may occur at the same time.
    */
   private isFounded(host: Host): boolean {
     const { votes, founders } = this.world;
@@ -110,7 +110,7 @@ function configurationsInFlight({ replica }: Host): Configuration[] {
   return [...flights].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
 }
 
-/** The configurations that follow when a learner that is to be promoted becomes a member. */
+/** The configurations that result from promoting each learner that has a pending promotion. */
 function withWishes(configuration: Configuration): Configuration[] {
   return configuration.members
     .filter(({ promoteTo }) => promoteTo !== undefined)

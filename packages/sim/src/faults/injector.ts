@@ -1,7 +1,7 @@
 /**
- * Injects the faults of a plan and takes them back. Whatever is still broken when the calm begins is repaired
- * then. Chooses victims so that the cluster can recover: never more disks are lost at once than the members
- * survive (DiskBudget).
+ * Injects a plan's faults and reverts them. Any fault still active when the fault-free (calm) phase begins is repaired
+ * then. Targets are chosen so that the cluster can recover: no more disks are lost at once than the membership
+ * tolerates (`DiskBudget`).
  */
 import type { Host } from '../machine/host.js';
 import type { Station } from '../network/station.js';
@@ -11,14 +11,14 @@ import { MARK } from '../run/journal.js';
 import type { Operator } from '../workload/operator.js';
 import type { DiskBudget } from './disk-budget.js';
 
-/** What the faults need of the world. */
+/** The parts of the simulated world that the fault injector uses. */
 interface FaultyWorld extends Cluster {
   readonly budget: DiskBudget;
   readonly operator: Operator;
 }
 
 export class FaultInjector {
-  /** Repairs that are still to be made, at the latest when the calm begins. */
+  /** Pending repairs. They run at the start of the calm phase at the latest. */
   private readonly undo = new Set<() => void>();
   private readonly swapped = new Set<Station>();
 
@@ -92,7 +92,7 @@ export class FaultInjector {
       case 'roll-back':
         return this.rollBack(host, fault.ageMs, fault.downMs);
       case 'diverge':
-        // Only one replica may diverge: two that diverge alike would be a majority of three.
+        // Only one replica may diverge: two that diverge identically would form a majority of three.
         if (world.states.unrepaired.length === 0) host.diverge();
         return;
       case 'swap-disks':
@@ -193,7 +193,10 @@ export class FaultInjector {
     });
   }
 
-  /** Starts a second process with the replica's number, on a copy of its directory or on an empty disk. */
+  /**
+   * Starts a duplicate incarnation: a second process with the same replica id, on a copy of its directory or on an
+   * empty disk.
+   */
   private twin(host: Host, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
     const { world } = this;
     const twin = world.addTwin(host);
@@ -235,7 +238,7 @@ export class FaultInjector {
     clock.after(periodMs, () => this.flap(host, periodMs, untilMs));
   }
 
-  /** Starts the machine again after a while. If two faults hold it down, both must have ended. */
+  /** Restarts the machine after `forMs`. If two faults hold it down, both must have ended. */
   private keepDown(host: Host, forMs: number): void {
     host.heldDown += 1;
     this.later(forMs, () => {

@@ -1,7 +1,7 @@
 /**
- * The judge of answers. The result of a mutation must be what the log gave it. What a read is told of a
- * revision, present or past, must be what the reference has for it. A revision is compacted or in the future
- * only when the reference says so.
+ * The invariant checker for responses. A mutation's result must be the one that applying the log produced. A read at
+ * any revision, current or past, must return what the reference model has at that revision. A revision may be reported
+ * as compacted or as in the future only if the reference model agrees.
  */
 import type {
   CommandResult,
@@ -22,7 +22,7 @@ import type { PlainEntry, PlainEvent } from '../reference/versions.js';
 import { bytes, EVERYTHING_THERE_IS } from '../workload/keys.js';
 import { safety } from './violation.js';
 
-/** The simulator's clients never read the history backwards. The tests of the store compare both directions. */
+/** Simulated clients never read the history in reverse. The store's own tests compare both directions. */
 const NOT_JUDGED = [
   'mutate',
   'members',
@@ -42,7 +42,7 @@ export function isJudgedRead(request: Request): request is Read {
 
 type Refused = Extract<Response, { type: 'error' }>;
 
-/** Judges the answer to a read. `floor` is a revision that a client knew before the read began. */
+/** Checks the response to a read. `floor` is a revision that some client had seen before the read began. */
 export function judgeRead(reference: Reference, request: Read, response: Response, floor: number): void {
   const wrong: Wrong = (what) => {
     throw safety('past', `a ${request.type} at revision ${revisionAsked(request)} was told ${what}`);
@@ -60,14 +60,14 @@ export function judgeRead(reference: Reference, request: Read, response: Respons
     wrong(`something else, a ${response.type}`);
 }
 
-/** Throws, because a read was told this. */
+/** Throws a violation, given a description of what the read returned. */
 type Wrong = (what: string) => never;
 
 function same(shown: string, right: string, wrong: Wrong): void {
   if (shown !== right) wrong(`${shown}, not ${right}`);
 }
 
-/** The revision that a read asks for; 0: the present one, or none. */
+/** The revision that a read requests, or 0 if it reads the current revision or has none. */
 export function revisionAsked(request: Request): number {
   if (request.type === 'history') return request.start.revision;
   return request.type === 'get' || request.type === 'scan' ? request.revision : 0;
@@ -99,7 +99,7 @@ function judgePage(
   const { limit, keysOnly, countOnly, reverse } = request;
   let expected: readonly PlainEntry[] = versions.scan(rangeOf(request), response.revision);
   if (reverse) expected = expected.toReversed();
-  // The answer says where the page ends. Nothing before that may be missing.
+  // The response indicates where the page ends. No key before that point may be missing.
   const { next } = response;
   if (next !== null)
     expected = expected.filter(({ key }) => (reverse ? key >= text(next) : key < text(next)));
@@ -132,7 +132,7 @@ function judgeHistoryPage(
   same(showRevisions(response.revisions, showEvent), showRevisions(expected, showPlainEvent), wrong);
 }
 
-/** Compares what a replica holds at the end with the reference. */
+/** Compares a replica's final state with the reference model. */
 export function judgeState({ versions, leases }: Reference, state: StateMachine, id: number): void {
   for (const key of versions.keys()) {
     const held = heldBy(state, key);
@@ -148,8 +148,8 @@ export function judgeState({ versions, leases }: Reference, state: StateMachine,
 }
 
 /**
- * Shows the entry, or returns null when its record is damaged. A replica only notices that when the record is
- * read, and nobody has read it before.
+ * Formats the entry, or returns null if its record is damaged. A replica detects damage only when it reads the record,
+ * and this may be the first read.
  */
 function heldBy(state: StateMachine, key: string): string | null {
   try {
@@ -172,10 +172,7 @@ export function showEvent(revision: number, event: KvEvent): string {
   return `${revision}: ${show(event.previous)} -> ${after}`;
 }
 
-/**
- * Shows an event as text. `withPrevious` false: without the previous entry, which a watcher gets only if it asks
- * for it.
- */
+/** Formats an event. If `withPrevious` is false, omits the previous entry, which a watcher receives only on request. */
 export function showPlainEvent(
   revision: number,
   { key, before, after }: PlainEvent,
@@ -204,7 +201,7 @@ function showRevisions<Event>(
     .join('; ');
 }
 
-/** Shows a result as text to compare. Of an error only the code counts. */
+/** Formats a result for comparison. For an error, only the code is compared. */
 export function showResult(result: CommandResult): string {
   switch (result.type) {
     case 'error':

@@ -1,4 +1,4 @@
-/** Comparing and showing ballots, for the judges. */
+/** Ballot comparison and formatting for the invariant checkers. */
 import type { Ballot } from '@kvd/paxos';
 
 export function before(a: Ballot, b: Ballot): boolean {

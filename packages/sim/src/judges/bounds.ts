@@ -1,4 +1,4 @@
-/** Checks that the queues of a replica keep to their bounds. */
+/** Checks that a replica's internal queues stay within their bounds. */
 import type { Replica } from '@kvd/replica';
 import { safety } from './violation.js';
 

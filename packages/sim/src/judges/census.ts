@@ -1,13 +1,14 @@
 /**
- * Names the members by what was chosen. Says whether everything that comes about by itself has happened: lost
- * disks are replaced, learners promoted, removed replicas stopped, and the last change is done.
+ * The membership convergence check. It derives the members from the chosen configurations, and reports whether all
+ * automatic changes have finished: lost disks are replaced, learners are promoted, removed replicas have stopped, and
+ * the last membership change is complete.
  */
 import type { Configuration } from '@kvd/paxos';
 import type { Host } from '../machine/host.js';
 import { quorumsOf } from './configurations.js';
 import type { Cluster } from '../run/cluster.js';
 
-/** What the census needs of the world. */
+/** The parts of the simulated world that the convergence check uses. */
 interface CountedWorld extends Cluster {
   readonly operator: { readonly isIdle: boolean };
 }
@@ -15,18 +16,18 @@ interface CountedWorld extends Cluster {
 export class Census {
   constructor(private readonly world: CountedWorld) {}
 
-  /** The machines of the members that the latest configuration names. */
+  /** The machines of the members in the latest configuration. */
   get members(): Host[] {
     const { votes, hosts } = this.world;
     return hosts.filter(({ id }) => votes.chain.members.some(({ replicaId }) => replicaId === id));
   }
 
-  /** The members that keep a state. */
+  /** The members that have a state machine, that is, all but the witnesses. */
   get keepers(): Host[] {
     return this.members.filter(({ isWitness }) => !isWitness);
   }
 
-  /** The first thing that has still to happen by itself, or an empty string. */
+  /** Describes the first automatic change that is still outstanding, or is empty if the membership has converged. */
   get unsettled(): string {
     const { votes, hosts, operator } = this.world;
     const { latest } = votes.chain;
@@ -47,8 +48,7 @@ export class Census {
     }
     for (const host of hosts) {
       const isNamed = configuration.members.some(({ replicaId }) => replicaId === host.id);
-      // A replica that was added and removed again while it took a snapshot does not know that it was a
-      // member.
+      // A replica that was added and removed again while it was receiving a snapshot never learns that it was a member.
       const wasMember = host.identity !== null && votes.directories.of(host.identity).sawItself;
       if (!isNamed && host.isUp && wasMember && this.isInTouch(host))
         return `replica ${host.id} was removed and has not stopped`;
@@ -58,8 +58,8 @@ export class Census {
   }
 
   /**
-   * True when a member is connected with this machine. If all the members that it knows have left, nobody can
-   * tell it that it was removed.
+   * True if some member is connected to this machine. If all the members known to it have left, it cannot be notified
+   * of its removal.
    */
   private isInTouch({ identity }: Host): boolean {
     return this.members.some(

@@ -1,6 +1,6 @@
 /**
- * The configurations that were chosen, and which one governs a slot (S11). The judges work this out from what
- * is on the disks. This code must never ask the code under test.
+ * The chain of chosen configurations, and which one governs each slot (S11). The invariant checkers derive it from the
+ * contents of the disks. This code must never consult the code under test.
  */
 import type { Configuration, ConfigurationAt, Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 
@@ -17,7 +17,7 @@ export class ConfigurationChain {
     return this.list.at(-1) ?? null;
   }
 
-  /** The members that the latest configuration names. */
+  /** The members of the latest configuration. */
   get members(): readonly Member[] {
     return this.latest?.configuration.members ?? [];
   }
@@ -31,8 +31,8 @@ export class ConfigurationChain {
   }
 
   /**
-   * The next slot was chosen. Returns true when it holds a configuration that counts, which is one that names
-   * its predecessor.
+   * Records that the next slot was chosen. Returns true if it holds a valid configuration, meaning one that names its
+   * predecessor.
    */
   choose(slot: Slot, configuration: Configuration | undefined): boolean {
     this.chosenThrough = slot;
@@ -42,15 +42,15 @@ export class ConfigurationChain {
   }
 
   /**
-   * The last configuration chosen at least alpha slots below, or else the founding one. Null when nobody can
-   * know it yet.
+   * The last configuration chosen at least alpha slots earlier, or else the founding configuration. Returns null if
+   * that cannot be determined yet.
    */
   governing(slot: Slot): Configuration | null {
     if (slot > this.chosenThrough + this.alpha) return null;
     return this.list[this.indexFor(slot)]?.configuration ?? null;
   }
 
-  /** True when any chosen configuration named this incarnation. */
+  /** True if any chosen configuration included this incarnation. */
   everNamed(identity: Identity | null): boolean {
     return this.list.some(({ configuration }) =>
       configuration.members.some(({ incarnation }) => incarnation === identity?.incarnation),
@@ -86,7 +86,7 @@ export interface QuorumSizes {
   readonly voters: number;
   readonly accept: number;
   readonly prepare: number;
-  /** Number of disks that may be gone at once without loss of data and without stopping the cluster. */
+  /** The number of disks that can be lost at once without losing data or availability. */
   readonly disks: number;
 }
 
@@ -98,7 +98,7 @@ export function quorumsOf(configuration: Configuration): QuorumSizes {
   return { voters, accept, prepare, disks: Math.min(accept - 1, voters - Math.max(accept, prepare)) };
 }
 
-/** True when an accept quorum is among the voters. Voters are counted by incarnation. */
+/** True if `voters` includes an accept quorum. Voters are counted by incarnation. */
 export function isAcceptedBy(configuration: Configuration, voters: ReadonlySet<Incarnation>): boolean {
   let votes = 0;
   for (const { incarnation } of votingMembers(configuration)) if (voters.has(incarnation)) votes += 1;

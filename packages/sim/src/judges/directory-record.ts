@@ -1,9 +1,12 @@
-/** What one directory has on disk, and what it told others about it, as the judges recorded it. */
+/**
+ * The invariant checkers' record of what one data directory has on disk, and of what its replica reported to peers
+ * about it.
+ */
 import type { Ballot, Identity, Incarnation, Slot } from '@kvd/paxos';
 
 export class DirectoryRecord {
   promised: Ballot | null = null;
-  /** The highest ballot that it sent in a promise or an accepted. */
+  /** The highest ballot that it sent in a `promise` or `accepted` message. */
   told: Ballot | null = null;
   readonly accepted = new Map<Slot, Ballot>();
   /** Hash of the value that each slot holds, whether it was accepted or fetched as chosen. */
@@ -15,11 +18,11 @@ export class DirectoryRecord {
   /** The slot through which its state is on disk. */
   stateThrough: Slot = 0;
   /**
-   * The slot through which it once held everything chosen. Damage to its state does not lower it: that counts
-   * as a lost disk.
+   * The slot through which it has at some time held every chosen value. Damage to its state does not lower this,
+   * because such damage counts as a lost disk.
    */
   heldThrough: Slot = 0;
-  /** True when it has applied a configuration that names it. */
+  /** True if it has applied a configuration that includes it. */
   sawItself = false;
 
   constructor(

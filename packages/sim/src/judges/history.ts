@@ -1,26 +1,28 @@
 /**
- * Records what the clients saw, and judges whether a single copy could have shown it. The recorder and the checker are
- * those of drills (@kvd/checker). For them a scan is a read of each key, and the deletion of a range a deletion of each
- * key. Transactions use other keys, and the reference judges them.
+ * Records the client-visible history and checks it for linearizability. It uses the same recorder and checker as the
+ * drills (@kvd/checker), which treat a scan as a read of each key, and a range deletion as a deletion of each key.
+ * Transactions use separate keys and are checked against the reference model.
  *
- * The checker's search may stay undecided. These rules need none, because every answer names a revision:
+ * The checker's search may be inconclusive. The following rules need no search, because every response carries a
+ * revision:
  *
- * - An operation that began after another one ended has no lower revision. A mutation has a higher one, its own.
- * - A put that certainly failed is never seen.
- * - A read at a revision sees what the reference has there (answers.ts).
+ * - An operation that began after another one ended does not have a lower revision. A mutation has a higher one, unique
+ *   to it.
+ * - A put that definitely failed is never observed.
+ * - A read at a revision returns what the reference model has at that revision (answers.ts).
  */
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
 import { type Entry, hasChanged, type Response } from '@kvd/protocol';
 import { text } from '../reference/plain-txn.js';
 import { safety } from './violation.js';
 
-/** A longer search leaves a key undecided. */
+/** If the search needs more steps than this, the result for the key is inconclusive. */
 const STEPS_MAX = 200_000;
 
-/** `failed`: certainly without effect. `unknown`: it may take effect at any later time. */
+/** `failed`: definitely had no effect. `unknown`: may take effect at any later time. */
 type Outcome = 'ok' | 'failed' | 'unknown';
 
-/** For each kind of operation: what the checker takes it for, and the type of its answer. */
+/** For each kind of operation: the operation that the checker treats it as, and its response type. */
 const KINDS = {
   get: ['get', 'entry'],
   scan: ['get', 'page'],
@@ -39,10 +41,10 @@ export interface Asked {
 
 export class History {
   readonly operations: { readonly client: number; outcome: Outcome | 'open' }[] = [];
-  /** Every key that was asked for. */
+  /** Every key that an operation has accessed. */
   readonly keys = new Set<string>();
   private readonly recorder: HistoryRecorder;
-  /** Of the operations that have ended, the one with the highest revision. */
+  /** The completed operation with the highest revision. */
   private latest = { revision: 0, name: '' };
   private readonly takers = new Map<number, string>();
 
@@ -51,8 +53,8 @@ export class History {
   }
 
   /**
-   * Records the begin of an operation. Returns the function that records its end, and returns the revision of its answer,
-   * or 0. That function throws a Violation.
+   * Records the invocation of an operation. Returns a function that records its completion and returns the revision of
+   * the response, or 0. That function may throw a Violation.
    */
   begin(
     index: number,
@@ -92,7 +94,7 @@ export class History {
 
       const what = `${keys.join(' ')}${value && ` = ${value}`}`;
       const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${calledMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
-      // Deleting nothing takes no revision, nor does a transaction that changes nothing.
+      // A deletion that removes nothing creates no revision, and neither does a transaction that changes nothing.
       const took =
         answer.type === 'put' ||
         (answer.type === 'deleted' && answer.deleted > 0) ||
@@ -108,8 +110,8 @@ export class History {
   }
 
   /**
-   * Judges the whole history. `finals` is what each replica holds at the end, or empty when they have not caught up.
-   * `isWhole` says that the history contains every mutation, so that revisions can be counted.
+   * Checks the whole history. `finals` is each replica's final content, or empty if the replicas have not caught up.
+   * `isWhole` means that the history contains every mutation, so that revisions can be counted.
    */
   judge(finals: readonly FinalRead[], isWhole = true): void {
     const { operations } = this.recorder.history();
@@ -135,7 +137,7 @@ export class History {
   }
 }
 
-/** An entry, or that there is none, as the checker takes it. */
+/** Converts an entry, or its absence, to the checker's format. */
 export function readOf(entry: Entry | null | undefined): Omit<FinalRead, 'replica' | 'key'> {
   return entry
     ? { value: text(entry.value), modRevision: entry.modRevision, version: entry.version }

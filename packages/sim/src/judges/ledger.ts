@@ -1,7 +1,8 @@
 /**
- * Judges the promises of the data model to its clients: no lease ends early, a lock has one holder at a time,
- * a counter counts every increment once, no money is created, and the fate of an operation stays what it was
- * said to be. It knows what the clients know and looks up in the reference what the log did.
+ * The invariant checker for the data model's guarantees to clients: no lease expires early, a lock has one holder at a
+ * time, a counter counts each increment exactly once, bank transfers create no money, and the reported outcome of an
+ * operation never changes. It tracks what the clients have observed, and consults the reference model for what the log
+ * did.
  */
 import { type Command, type CommandResult, encodeCommand, type Response } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
@@ -10,7 +11,7 @@ import { safety } from './violation.js';
 import { ACCOUNTS, counterAt, FUNDS } from '../workload/keys.js';
 import { judgeRead, type Read, showResult } from './answers.js';
 
-/** Says whether the log gave this result to a command. */
+/** Reports whether applying the log produced this result for a command. */
 export interface LogResults {
   gave(command: Uint8Array, result: CommandResult): boolean;
 }
@@ -22,7 +23,7 @@ interface Tally {
 
 interface LeaseTold {
   readonly ttlMs: number;
-  /** When the last keep-alive that was acknowledged had been sent. */
+  /** The send time of the last acknowledged keep-alive. */
   sentMs: number;
 }
 
@@ -31,18 +32,18 @@ interface Fate {
   status: 'applied' | 'never';
 }
 
-/** The time by which the end of a lease is judged. */
+/** The clock against which lease expiry is checked. */
 export interface LeaseClock {
   nowMs(): number;
-  /** Speed of the fastest replica's clock; 1 is right. */
+  /** The rate of the fastest replica's clock, where 1 is accurate. */
   readonly fastest: number;
   readonly tickMs: number;
-  /** How many times a replica began to lead since then. */
+  /** The number of times a replica has become leader since `atMs`. */
   leadersSince(atMs: number): number;
 }
 
 export class Ledger {
-  /** The highest revision that any client knows. */
+  /** The highest revision that any client has seen. */
   floor = 0;
   private readonly leases = new Map<number, LeaseTold>();
   private readonly counters = new Map<string, Tally>();
@@ -61,7 +62,7 @@ export class Ledger {
     this.floor = Math.max(this.floor, revision);
   }
 
-  /** Judges the answer to a mutation. Every such answer passes here. */
+  /** Checks the response to a mutation. Called for every such response. */
   judgeResult(command: Uint8Array, response: Response): void {
     if (response.type === 'error') return;
     if (response.type !== 'result' || !this.log.gave(command, response.result))
@@ -77,9 +78,9 @@ export class Ledger {
     if ('revision' in response) this.saw(response.revision);
   }
 
-  // Fates of operations
+  // Outcomes of operations
 
-  /** A client was told what became of this command. */
+  /** Records the outcome that a client received for this command. */
   fateOf(command: Command, name: string, status: Fate['status']): void {
     const key = crc32(encodeCommand(command));
     const before = this.fates.get(key);
@@ -100,8 +101,8 @@ export class Ledger {
   }
 
   /**
-   * Judges a lease that ended. Cluster time is no faster than the fastest clock, except for a tick at every
-   * new leader.
+   * Checks that a lease did not expire early. Cluster time advances no faster than the fastest clock, apart from one
+   * tick for each new leader.
    */
   onExpired(lease: number): void {
     const told = this.leases.get(lease);
@@ -128,13 +129,13 @@ export class Ledger {
 
   // Counters
 
-  /** An increment has ended. Those that failed or were refused do not count. */
+  /** Records a completed increment. Failed and rejected increments do not count. */
   counted(counter: string, outcome: string): void {
     const tally = this.tallyOf(counter);
     if (outcome === 'ok' || outcome === 'unknown') tally[outcome] += 1;
   }
 
-  /** A client learned the fate of an increment that was unknown. */
+  /** Records that a client resolved an increment whose outcome was unknown. */
   recounted(counter: string, applied: boolean): void {
     this.tallyOf(counter).unknown -= 1;
     if (applied) this.counted(counter, 'ok');
@@ -154,7 +155,7 @@ export class Ledger {
     throw safety('bank', `at revision ${revision} there were ${balances.join(' + ')} in the bank`);
   }
 
-  /** Judges locks and counters at the end of the run. */
+  /** Checks locks and counters at the end of the run. */
   judge(): void {
     for (const { lock, token, revision } of this.guarded) {
       const later = this.acquired.find(

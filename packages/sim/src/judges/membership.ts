@@ -1,7 +1,7 @@
 /**
- * The judge of members (MEMBERSHIP.md): who may campaign, whether a new voter has caught up, and whether
- * witnesses keep what may still be needed (W1, W3). It also knows what is on which disk: when a change is
- * done, and which losses a configuration survives.
+ * The invariant checker for membership (MEMBERSHIP.md): which replicas may campaign, whether a new voter has caught up,
+ * and whether witnesses retain the entries that may still be needed (W1, W3). From the contents of each disk it also
+ * determines when a membership change is complete, and which disk losses a configuration survives.
  */
 import type {
   Ballot,
@@ -24,7 +24,7 @@ import {
 } from './configurations.js';
 import type { DirectoryRecord, DirectoryRecords } from './directory-record.js';
 
-/** What this judge learns from that of the protocol (votes.ts): the disks, the votes, and what was chosen. */
+/** What this checker reads from the protocol checker (votes.ts): the disks, the votes, and the chosen values. */
 export interface KnownVotes {
   readonly chain: ConfigurationChain;
   readonly directories: DirectoryRecords;
@@ -34,7 +34,7 @@ export interface KnownVotes {
 }
 
 export class MembershipRules {
-  /** Slots of the changes that were found to be done. */
+  /** The slots of the membership changes known to be complete. */
   private readonly done = new Set<Slot>();
 
   constructor(
@@ -44,8 +44,8 @@ export class MembershipRules {
   ) {}
 
   /**
-   * S5: only a replica that was named as a voter probes and prepares. One that knows no configuration yet may
-   * too.
+   * S5: only a replica that a configuration has named as a voter may send probes and prepares. A replica that has no
+   * configuration yet may also do so.
    */
   mayCampaign(identity: Identity, what: string): void {
     const { chain, directories } = this.votes;
@@ -81,9 +81,9 @@ export class MembershipRules {
   }
 
   /**
-   * W1: where there is a witness, no log is cut above what a data voter of the slots to come may still need.
-   * A data replica that took a whole state needs no log below it. A witness skips those slots instead, which
-   * counts as if it had cut them. (W2)
+   * W1: if there is a witness, no log is truncated beyond what a data voter of future slots may still need. A data
+   * replica that installed a snapshot needs no log below it. A witness skips those slots instead, which counts as
+   * truncating them. (W2)
    */
   onCut({ identity, cutThrough }: DirectoryRecord, installedThrough: Slot): void {
     const { chain } = this.votes;
@@ -105,8 +105,8 @@ export class MembershipRules {
   }
 
   /**
-   * The slot through which it holds everything chosen, or did before its state was damaged. Such damage is a
-   * lost disk, which the disk budget counts.
+   * The slot through which the replica holds every chosen value, or held it before its state was damaged. Such damage
+   * is a lost disk, which the disk budget accounts for.
    */
   private heldThrough(identity: Identity): Slot {
     return Math.max(this.contentThrough(identity), this.votes.directories.of(identity).heldThrough);
@@ -125,8 +125,8 @@ export class MembershipRules {
   }
 
   /**
-   * The last slot up to which the directory has every chosen value, in its state or its log. If the log was
-   * cut above the state, that is the last slot of the state.
+   * The last slot through which the directory has every chosen value, in its state or its log. If the log was truncated
+   * beyond the state, this is the last slot of the state.
    */
   knownThrough(identity: Identity): Slot {
     const { chosenThrough, cutThrough, stateThrough } = this.votes.directories.of(identity);
@@ -134,8 +134,8 @@ export class MembershipRules {
   }
 
   /**
-   * The configurations that count for what may be lost: the latest one that is done, and all after it.
-   * `isAlive` says whether the disk of an incarnation exists and is whole.
+   * The configurations that limit which disks may be lost: the latest one whose change is complete, and all later ones.
+   * `isAlive` returns whether an incarnation's disk exists and is intact.
    */
   undone(isAlive: (member: Member) => boolean): readonly ConfigurationAt[] {
     const { all } = this.votes.chain;
@@ -145,8 +145,8 @@ export class MembershipRules {
   }
 
   /**
-   * True when the change is done. Only disks that exist when this is asked are counted. What was done once
-   * stays done.
+   * True if the membership change is complete. Only disks that exist at the time of the call are counted. Once
+   * complete, a change stays complete.
    */
   isDone(entry: ConfigurationAt, isAlive: (member: Member) => boolean): boolean {
     if (entry.configuration.replaces === 0 || this.done.has(entry.slot)) return true;
@@ -156,8 +156,8 @@ export class MembershipRules {
   }
 
   /**
-   * True when a prepare quorum has recorded as chosen every slot before the configuration is in force.
-   * Holding the values is not enough.
+   * True if a prepare quorum has recorded as chosen every slot before the configuration takes effect. Merely holding
+   * the values is not enough.
    */
   isKnown(
     { slot, configuration }: ConfigurationAt,
@@ -171,9 +171,9 @@ export class MembershipRules {
   }
 
   /**
-   * Checks that a new voter holds what was known as chosen when its directory was formatted, because the disk
-   * that it replaces may have voted for that. Slots chosen at a higher ballot than the configuration's do not
-   * count: its proposer could not know of them.
+   * Checks that a new voter holds everything that was known to be chosen when its directory was formatted, because the
+   * disk it replaces may have voted for those values. Slots chosen at a higher ballot than the configuration's are
+   * excluded, since its proposer could not have known about them.
    */
   private mustHaveCaughtUp(member: Member, { slot, configuration }: ConfigurationAt): void {
     const { directories } = this.votes;
@@ -190,8 +190,9 @@ export class MembershipRules {
   }
 
   /**
-   * W3, for members that were no data voters beside a witness before. For the others W1 has limited what was
-   * cut. A state that such a member lost since is a lost disk, which the disk budget counts.
+   * Checks W3 for members that were not already data voters in a configuration with a witness. For the others, W1 has
+   * already limited truncation. If such a member has since lost its state, that is a lost disk, which the disk budget
+   * accounts for.
    */
   private mustHoldWhatWitnessesCut(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
     const { directories } = this.votes;

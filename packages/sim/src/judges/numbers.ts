@@ -1,7 +1,8 @@
 /**
- * The judge of journals and queues. It looks at the keys alone, and knows nothing of how they get their numbers: each
- * journal has the numbers 1, 2, 3 and so on in the order of its entries, also after all were deleted, and each value
- * once. The same holds for the jobs of a queue; a job keeps its number wherever it waits or runs.
+ * The invariant checker for the sequence numbers of journals and queues. It inspects only the keys and is independent
+ * of how numbers are assigned. Each journal must number its entries 1, 2, 3 and so on, in order, even after all of them
+ * were deleted, and must contain each value once. The same holds for the jobs of a queue; a job keeps its number
+ * whether it is waiting or running.
  */
 import type { PlainEntry, PlainRevision } from '../reference/versions.js';
 import { ODD_QUEUE } from '../workload/keys.js';
@@ -15,7 +16,7 @@ const WITH_VALUE = /^kvd\/(?:journal|queue)\/[^/]*\/(?:\d{16}$|job\/)/;
 interface Numbered {
   readonly prefix: string;
   readonly number: number;
-  /** The id of a job; empty for an entry. */
+  /** The job id, or an empty string for a journal entry. */
   readonly owner: string;
 }
 
@@ -26,7 +27,7 @@ export function judgeNumbers(revisions: readonly PlainRevision[]): void {
   for (const { revision, events: all } of revisions) {
     const events = all.filter(({ key }) => !key.startsWith(`kvd/queue/${ODD_QUEUE}/`));
     const made = events.flatMap(({ after }) => (after === null ? [] : (numberedBy(after) ?? [])));
-    // The jobs of one revision may begin in another order.
+    // The jobs of one revision may start in a different order.
     for (const { prefix, number, owner } of made.sort((a, b) => a.number - b.number)) {
       if (owner !== '' && owners.get(prefix + number) === owner) continue;
       const expected = (last.get(prefix) ?? 0) + 1;

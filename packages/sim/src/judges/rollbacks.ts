@@ -1,6 +1,6 @@
 /**
- * The judge of directories that were replaced by an older copy (S5). If a running process has heard of a
- * later write than the copy has, the replica must not go on with its old identity.
+ * The invariant checker for rollback detection, when a data directory is restored from an older copy (S5). If a running
+ * process has seen a later write than the copy contains, the replica must not continue under its old identity.
  */
 import type { Identity, Incarnation, MarkerNumber } from '@kvd/paxos';
 import { decodePeerFrame } from '@kvd/replica';
@@ -14,7 +14,7 @@ export interface Listener {
 
 interface RolledBack {
   readonly identity: Identity;
-  /** The last write in the copy, and the last write that a peer had heard of. */
+  /** The last write in the copy, and the last write that a peer had seen. */
   readonly marker: MarkerNumber;
   readonly heard: MarkerNumber;
 }
@@ -25,7 +25,7 @@ export class Rollbacks {
   private readonly putBack = new Set<Incarnation>();
   private readonly noticeable: RolledBack[] = [];
 
-  /** With `wanted` false nothing is recorded, because the run puts back no directory. */
+  /** If `wanted` is false, nothing is recorded, because the run restores no directory. */
   constructor(private readonly wanted: boolean) {}
 
   onFrame(listener: Listener, sender: Identity, bytes: Uint8Array): void {
@@ -38,20 +38,20 @@ export class Rollbacks {
     this.putBack.add(incarnation);
   }
 
-  /** A process has started. `running` lists all processes that run. */
+  /** Called when a process has started. `running` lists all running processes. */
   onOpened(identity: Identity, marker: MarkerNumber, running: readonly Listener[]): void {
     if (!this.putBack.delete(identity.incarnation)) return;
     const heard = Math.max(0, ...running.map((listener) => this.heard.get(nameOf(listener, identity)) ?? 0));
     if (heard > marker) this.noticeable.push({ identity, marker, heard });
   }
 
-  /** Had anybody who runs heard of a write that a copy lacks? */
+  /** True if a running process had seen a write that a restored copy lacks. */
   get wasNoticeable(): boolean {
     return this.noticeable.length > 0;
   }
 
   /**
-   * Judges at the end of the run.
+   * Performs the check at the end of the run.
    * @throws Violation
    */
   judge(identities: readonly (Identity | null)[]): void {

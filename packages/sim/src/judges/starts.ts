@@ -1,18 +1,18 @@
 /**
- * The judge of watches from now on. Such a watch begins after everything that any replica had told when it was asked
- * for, and before every change that came in later at the same replica. So a client is told what it does next, and not
- * what it knew before.
+ * The invariant checker for watches that start at the current revision. Such a watch must start after every revision
+ * that any replica had reported when the watch was requested, and before every change that arrived later at the same
+ * replica. A client therefore receives events for its subsequent writes, and none for what it had already seen.
  */
 import { type CommandResult, type Revision, revisionMade } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
 
-/** A watch from now on. */
+/** A watch that starts at the current revision. */
 interface Start {
   readonly askedAt: number;
-  /** The highest revision that any client had been told when the watch was asked for. */
+  /** The highest revision reported to any client when the watch was requested. */
   readonly known: Revision;
-  /** The revision after which the watch began; null: it has not begun yet. */
+  /** The revision after which the watch started, or null if it has not started yet. */
   after: Revision | null;
 }
 
@@ -21,35 +21,37 @@ interface Change {
   readonly revision: Revision;
 }
 
-/** Where a command came in, and where it came in first. */
+/** The replicas at which a command arrived, and its position in the order of first arrival. */
 interface Asked {
   readonly at: Set<Door>;
   readonly askedAt: number;
 }
 
-/** The changes and watches that were asked for at one replica. */
+/** The changes and watches that were requested at one replica. */
 interface Door {
   readonly replicaId: number;
-  /** Did a change come in again, which may have been done long before? Watches begin before it, too. */
+  /**
+   * True if a retried change arrived, which may have been applied long before. Watches start before such a change, too.
+   */
   hasRepeats: boolean;
   readonly starts: Start[];
   readonly changes: Change[];
 }
 
 export class Starts {
-  /** The highest revision that any replica has told. */
+  /** The highest revision that any replica has reported. */
   private latest: Revision = 0;
-  /** Numbers everything that comes in. */
+  /** Assigns sequence numbers to incoming requests. */
   private count = 0;
   private readonly doors = new Map<number, Door>();
-  /** The commands that were asked for, by their checksums. */
+  /** The commands received, by checksum. */
   private readonly asked = new Map<number, Asked>();
 
   told(revision: Revision): void {
     this.latest = Math.max(this.latest, revision);
   }
 
-  /** Called when a command comes in. Returns the function that judges its result. */
+  /** Called when a command arrives. Returns a function that checks its result. */
   onCommand(replicaId: number, command: Uint8Array): (result: CommandResult) => void {
     const name = crc32(command);
     const door = this.doorOf(replicaId);
@@ -59,7 +61,7 @@ export class Starts {
     asked.at.add(door);
     return (result) => {
       const revision = revisionMade(result);
-      // If another replica was asked for the same command, that one may have done it long before.
+      // If the same command was also sent to another replica, that replica may have applied it long before.
       if (revision === 0 || asked.at.size > 1) return;
       const { askedAt } = asked;
       door.changes.push({ askedAt, revision });
@@ -67,7 +69,7 @@ export class Starts {
     };
   }
 
-  /** Called when a watch from now on is asked for. Returns the function that judges where it begins. */
+  /** Called when a watch from the current revision is requested. Returns a function that checks where it starts. */
   onWatch(replicaId: number): (after: Revision) => void {
     const door = this.doorOf(replicaId);
     const start: Start = { askedAt: this.count++, known: this.latest, after: null };

@@ -1,8 +1,8 @@
 /**
- * The judge of states: what every replica made of each slot. Replicas that applied the same slots must have
- * equal hashes and gave equal results. Slots are applied in order and once. Numbered mutations have one
- * effect. Cluster time never runs ahead of real time. And everything must be what the reference (reference/)
- * makes of the same log.
+ * The invariant checker for state machines: checks the effect of each slot on every replica. Replicas that applied the
+ * same slots must have equal state hashes and produce equal results. Slots are applied in order, exactly once. A
+ * mutation with a sequence number takes effect only once. Cluster time never runs ahead of real time. Finally,
+ * everything must match what the reference model (reference/) computes from the same log.
  */
 import type { Identity, Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
 import {
@@ -32,7 +32,7 @@ import { showResult } from './answers.js';
 
 const ALL_BYTES = bytesOf(EVERYTHING_THERE_IS);
 
-/** The parts of a state that this judge looks at. */
+/** The parts of a state machine that this checker inspects. */
 type StateMachineView = Pick<
   StateMachine,
   'appliedThrough' | 'revision' | 'compactRevision' | 'compactRevisionOf' | 'clusterMs' | 'stateHash' | 'auth'
@@ -40,7 +40,7 @@ type StateMachineView = Pick<
 
 interface AppliedSlot {
   readonly results: number;
-  /** Null: only replicas that diverged have applied the slot. */
+  /** Null if only diverged replicas have applied the slot. */
   stateHash: string | null;
   readonly revision: number;
 }
@@ -50,7 +50,7 @@ interface FirstResult {
   readonly result: CommandResult;
 }
 
-/** How far a state has come, as clients see it. */
+/** The progress of a state machine, as visible to clients. */
 export interface Reached {
   readonly revision: Revision;
   readonly compactRevision: Revision;
@@ -59,33 +59,35 @@ export interface Reached {
 export class States {
   /** The highest slot that any replica has applied. */
   appliedThrough: Slot = 0;
-  /** Results that the log gave, by the checksum of the command, and the state after the first slot that did. */
+  /**
+   * The results that the log produced, by command checksum, each with the state after the first slot that produced it.
+   */
   private readonly given = new Map<number, Map<string, Reached>>();
   private readonly loads = new Map<Incarnation, number>();
   private readonly slots = new Map<Slot, AppliedSlot>();
-  /** Replicas whose state was made to diverge and was not replaced since. */
+  /** The replicas whose state was made to diverge and has not been replaced since. */
   private readonly diverged = new Map<Incarnation, ReplicaId>();
   private readonly bySession = new Map<string, FirstResult>();
   /** The highest ballot of the applied batches. */
   private leader: LeaderBallot = NO_LEADER;
   private clusterMs: ClusterMs = 0;
-  /** Number of batches that did nothing because a later leader had overtaken theirs. */
+  /** The number of batches that had no effect because their leader had been superseded by a later one. */
   overtaken = 0;
 
   constructor(
     private readonly nowMs: () => number,
-    /** Speed of the fastest replica's clock; 1 is right. */
+    /** The rate of the fastest replica's clock, where 1 is accurate. */
     private readonly fastest: number,
-    /** Null: replicas are only compared with each other. */
+    /** If null, replicas are compared only with each other. */
     private readonly reference: Reference | null = null,
   ) {}
 
-  /** True when the log gave this result to the command. */
+  /** True if the log produced this result for the command. */
   gave(command: Uint8Array, result: CommandResult): boolean {
     return this.reachedWith(command, result) !== null;
   }
 
-  /** The state after the first slot that gave this result to the command; null: none did. */
+  /** The state after the first slot that produced this result for the command, or null if no slot did. */
   reachedWith(command: Uint8Array, result: CommandResult): Reached | null {
     return this.given.get(crc32(command))?.get(showResult(result)) ?? null;
   }
@@ -95,12 +97,12 @@ export class States {
     return this.loads.get(incarnation) ?? 0;
   }
 
-  /** From now on the hash of this state differs from the others, until the state is replaced. */
+  /** Records that this replica's state hash differs from the others' until its state is replaced. */
   onDiverged({ replicaId, incarnation }: Identity): void {
     this.diverged.set(incarnation, replicaId);
   }
 
-  /** Replicas that still have a state of their own. */
+  /** The replicas whose state still diverges. */
   get unrepaired(): readonly ReplicaId[] {
     return [...this.diverged.values()];
   }
@@ -178,8 +180,8 @@ export class States {
   }
 
   /**
-   * True when a later leader's batch was applied before this one. Such a batch must do nothing. This is
-   * called once for each slot, in order.
+   * True if a later leader's batch was applied before this one, in which case this batch must have no effect. Called
+   * once for each slot, in order.
    */
   private isOvertaken(
     slot: Slot,
@@ -202,7 +204,7 @@ export class States {
     );
   }
 
-  /** S8: a sequence number of a session has one effect and one result, however often it is in the log. */
+  /** S8: each sequence number of a session has one effect and one result, however many times it appears in the log. */
   private judgeOnce(slot: Slot, command: Uint8Array, result: CommandResult): void {
     const { session, sequence } = peekCommand(command);
     if (session === 0 || sequence === 0 || result.type === 'error' || isSignOfLife(command)) return;
@@ -220,7 +222,7 @@ export class States {
   }
 }
 
-/** An empty transaction leaves no result, so the next mutation has the same number. */
+/** An empty transaction stores no result, so the next mutation reuses its sequence number. */
 function isSignOfLife(bytes: Uint8Array): boolean {
   const command = decodeCommand(splitAsked(bytes).command);
   return command.type === 'txn' && command.success.length + command.failure.length === 0;
@@ -232,7 +234,7 @@ function crcOf(results: readonly CommandResult[]): number {
   return crc;
 }
 
-/** Compares the results and the revisions after a slot with those of the reference. */
+/** Compares the results and the revisions after a slot with those of the reference model. */
 function judgeModel(
   reference: Reference,
   slot: Slot,
@@ -255,7 +257,7 @@ function judgeModel(
   judgeUsage(reference, slot, state);
 }
 
-/** Compares how much of its quota each token uses with the reference. */
+/** Compares each token's quota usage with the reference model. */
 function judgeUsage(reference: Reference, slot: Slot, state: StateMachineView): void {
   const show = (used: Used | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
   for (const { name, used } of state.auth(OWN_TOKEN, 0, true).tokens) {

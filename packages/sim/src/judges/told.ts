@@ -1,10 +1,11 @@
 /**
- * The judge of what replicas tell. Until a replica loads its state anew, it tells nobody anything older than it told
- * before. That holds for every read, for stale ones too, and for where a watch begins. What it said to be compacted
- * stays so.
+ * The invariant checker for monotonic reads. Until a replica reloads its state, it never reports anything older than it
+ * has reported before. This holds for every read, including stale reads, and for the start revision of a watch. A
+ * revision that it reported as compacted stays compacted.
  *
- * The judge stands at the doors of the replicas, because a client may be so near that its next question comes right
- * after the answer. It does not know who asks: a client may use several connections.
+ * The checker observes requests and responses at the replicas' entry points, because a client may be so close that its
+ * next request immediately follows the response. It does not distinguish clients, since a client may use several
+ * connections.
  */
 import type { Identity } from '@kvd/paxos';
 import {
@@ -21,21 +22,21 @@ import { Starts } from './starts.js';
 import type { Reached } from './states.js';
 import { safety } from './violation.js';
 
-/** What the judge knows of the log and of the replicas. */
+/** The checker's view of the log and the replicas. */
 export interface KnownStates {
   reachedWith(command: Uint8Array, result: CommandResult): Reached | null;
   loadsOf(identity: Identity): number;
 }
 
-/** What it knows of the run: the time, the releases and the network. */
+/** The checker's view of the run: the time, the releases and the network. */
 export interface ToldSurroundings {
   nowMs(): number;
-  /** Speed of the fastest replica's clock; 1 is right. */
+  /** The rate of the fastest replica's clock, where 1 is accurate. */
   readonly fastest: number;
   readonly tickMs: number;
-  /** Does a replica, or the cluster as a whole, still go by a release that cannot keep these rules? */
+  /** True if a replica, or the cluster as a whole, still behaves as a release that cannot provide these guarantees. */
   isOld(): boolean;
-  /** False: messages between replicas may overtake each other, which no real connection allows. */
+  /** False if messages between replicas may be reordered, which no real connection allows. */
   readonly isInOrder: boolean;
 }
 
@@ -43,8 +44,8 @@ const NOTHING: Reached = { revision: 0, compactRevision: 0 };
 
 export class Told {
   /**
-   * The newest that each replica has told since it last loaded its state, to those who asked for keys of programs and to
-   * all others.
+   * The newest revisions that each replica has reported since it last loaded its state, tracked separately for requests
+   * that include system keys and for all others.
    */
   private readonly byLoad = new Map<string, Reached>();
   private readonly starts = new Starts();
@@ -54,10 +55,9 @@ export class Told {
     private readonly surroundings: ToldSurroundings,
   ) {}
 
-  /** Called when a request reaches the replica. Returns the function that judges the answer as it leaves. */
+  /** Called when a request reaches the replica. Returns a function that checks the response as it is sent. */
   asks(replica: Identity, request: Request): (response: Response) => void {
-    // Also while the cluster is an old one: the same command may be sent again to the new cluster that
-    // follows it.
+    // Track commands even while the cluster runs an old release: the same command may be retried after the upgrade.
     const onResult =
       request.type === 'mutate' ? this.starts.onCommand(replica.replicaId, request.command) : null;
     if (this.surroundings.isOld()) return () => undefined;
@@ -67,17 +67,18 @@ export class Told {
     const askedMs = this.surroundings.nowMs();
     return (response) => {
       if (this.loadOf(replica) === load) judgeAnswer(replica, request, response, before);
-      // Otherwise what came in later may have been asked for before.
+      // With reordering, a request that arrived later may have been forwarded earlier.
       if (response.type === 'result' && this.surroundings.isInOrder) onResult?.(response.result);
       const told = this.reachedBy(request, response);
       this.starts.told(told.revision);
-      // At its deadline a request is answered with what is known, even if this replica has not applied it
-      // yet.
+      // At its deadline, a request is answered with the known result, even if this replica has not applied it yet.
       if (this.loadOf(replica) === load && !this.isDue(request, askedMs)) this.note(load, told, ofPrograms);
     };
   }
 
-  /** Called when a watch is asked for at the replica. Returns the function that judges each message to it. */
+  /**
+   * Called when a watch is requested at the replica. Returns a function that checks each message sent to the watcher.
+   */
   watches(replica: Identity, request: WatchRequest): (message: WatchMessage) => void {
     if (this.surroundings.isOld()) return () => undefined;
     const { fromRevision } = request;
@@ -108,7 +109,7 @@ export class Told {
   private note(load: string, { revision, compactRevision }: Reached, ofPrograms: boolean): void {
     for (const each of [true, false]) {
       const before = this.toldIn(load, each);
-      // The keys of programs may be compacted further than others, and never less far.
+      // System keys may be compacted further than other keys, but never less far.
       const isKnown = each || !ofPrograms;
       this.byLoad.set(`${load} ${each}`, {
         revision: Math.max(before.revision, revision),
@@ -135,15 +136,15 @@ export class Told {
   }
 }
 
-/** Does a read or a watch ask for keys of programs, perhaps among others? */
+/** True if the range of a read or a watch includes system keys, possibly among others. */
 function asksForPrograms(request: Request | WatchRequest): boolean {
   const range = keysAsked(request);
   return range !== null && holdsPrograms(range);
 }
 
 /**
- * Reads from the text of a refusal how far the state is. The text names the revision that was asked for, and
- * the one at which the state is, or the oldest that can be read.
+ * Extracts the state's progress from an error message. The message contains the requested revision, and either the
+ * current revision or the oldest readable one.
  */
 function reachedByRefusal(
   request: Request,
@@ -153,14 +154,14 @@ function reachedByRefusal(
   const asked = revisionAsked(request);
   const [named = 0] = (message.match(/\d+/g) ?? []).map(Number).filter((number) => number !== asked);
   if (code === 'KVD_FUTURE_REVISION') return { revision: named, compactRevision: 0 };
-  // What the compact revision did is gone, and what the keys held after it is not.
+  // The events of the compact revision are gone, but the keys' values as of that revision remain readable.
   const compactRevision = request.type === 'history' ? Math.max(0, named - 1) : named;
   return { revision: compactRevision, compactRevision };
 }
 
 /**
- * Below `position` the replica may only repeat where the watch was: in its request, or in a state that was
- * replaced since.
+ * A revision below `position` may merely echo the watch's own position, from its request or from a state that has since
+ * been replaced.
  */
 function reachedByWatch(message: WatchMessage, position: number): Reached {
   if (message.type === 'ended')

@@ -1,6 +1,6 @@
 /**
- * The judgement at the end of a run: what the clients saw, what the replicas hold, and whether the cluster
- * recovered.
+ * The final checks at the end of a run: the client-visible history, the replicas' final state, and whether the cluster
+ * recovered (liveness).
  */
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
 import { bytes } from '../workload/keys.js';
@@ -13,7 +13,7 @@ import type { Ledger } from './ledger.js';
 import { judgeNumbers } from './numbers.js';
 import { liveness } from './violation.js';
 
-/** A run that has ended, with everything that is judged of it. */
+/** A finished run, with everything that the final checks inspect. */
 export interface JudgedRun extends EndedRun {
   readonly scenario: Scenario | undefined;
   readonly history: History;
@@ -55,7 +55,7 @@ function mustHaveRecovered({ census, history, states, reference, watchers, hasCa
     );
     throw liveness('catch-up', `applied through ${states.appliedThrough}; ${where.join(', ')}`);
   }
-  // Long after the last fault, no lease is left and every watcher has been told everything.
+  // Long after the last fault, all leases must have expired and every watcher must have received all events.
   if (reference.leases.size > 0)
     throw liveness('lease', `leases ${[...reference.leases.keys()].join(', ')} do not end`);
   const behind = watchers.find((watcher) => !watcher.hasCaughtUp);

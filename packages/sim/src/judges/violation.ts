@@ -1,14 +1,14 @@
 import { InvariantError } from '@kvd/paxos';
 
 /**
- * What a simulation can find. `safety`: something wrong happened. `liveness`: something did not happen in
- * time.
+ * An invariant violation found by a simulation. `safety`: something incorrect happened. `liveness`: something did not
+ * happen in time.
  */
 
 export class Violation extends Error {
   constructor(
     readonly kind: 'safety' | 'liveness',
-    /** A stable word for what was broken: the number of an invariant, or a name. */
+    /** A stable identifier of the violated rule: an invariant number or a name. */
     readonly rule: string,
     message: string,
   ) {
@@ -26,8 +26,8 @@ export function liveness(rule: string, message: string): Violation {
 }
 
 /**
- * Turns anything that was thrown into a violation. Besides judges, assertions of the product throw, and bugs
- * do.
+ * Converts any thrown value to a violation. Besides the invariant checkers, production assertions and ordinary bugs
+ * also throw.
  */
 export function asViolation(thrown: unknown): Violation {
   if (thrown instanceof Violation) return thrown;

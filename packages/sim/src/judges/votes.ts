@@ -1,11 +1,11 @@
 /**
- * The judge of the protocol. It sees every write that reached a disk, every message that was sent and every
- * slot that was applied, on all replicas at once. It checks the rules: one value for each slot and ballot;
- * promises that never fall (S1, S2); no ballot used twice; no vote before it can be known who votes (S11);
- * nothing taken as chosen that no quorum of the slot's configuration has on disk, counted by incarnation
- * (S5).
+ * The invariant checker for the Paxos protocol. It observes every durable write, every message sent and every slot
+ * applied, across all replicas. It checks that there is one value for each slot and ballot; that promises never
+ * decrease (S1, S2); that no ballot is used twice; that no vote is cast before the slot's voters can be known (S11);
+ * and that nothing is treated as chosen unless a quorum of the slot's configuration, counted by incarnation, has it on
+ * disk (S5).
  *
- * It counts by itself and must never ask the code under test what is chosen.
+ * It counts votes independently and must never consult the code under test about what is chosen.
  */
 import type {
   Ballot,
@@ -33,7 +33,7 @@ export interface Proposal {
   readonly voters: Set<Incarnation>;
 }
 
-/** The parts of a loaded state that are judged. */
+/** The parts of a loaded state that are checked. */
 export interface LoadedState {
   readonly durableThrough: Slot;
   readonly appliedThrough: Slot;
@@ -84,7 +84,7 @@ export class Votes {
     }
   }
 
-  /** A directory was opened. What it promised and told others must still be there. */
+  /** Called when a directory is opened. Everything that it promised and reported to peers must still be on disk. */
   onOpened({ identity, promised, chosenThrough, configurations }: RecoveredLog): void {
     const directory = this.directories.of(identity);
     if (directory.told && before(promised, directory.told)) {
@@ -103,12 +103,12 @@ export class Votes {
     directory.configurations = slotsOf(configurations);
   }
 
-  /** The directory was replaced by an older copy, which knows nothing of later promises. */
+  /** Called when the directory is replaced by an older copy, which lacks the later promises. */
   forget(identity: Identity): void {
     this.directories.forget(identity);
   }
 
-  /** A write of the log is on disk. */
+  /** Called when a log write has become durable. */
   onWritten(identity: Identity, batch: Persist, durableThrough: Slot): void {
     const directory = this.directories.of(identity);
     if ((batch.cutThrough ?? 0) > durableThrough) {
@@ -155,14 +155,14 @@ export class Votes {
     if (directory.cutThrough > cutBefore) this.members.onCut(directory, batch.installedThrough ?? 0);
   }
 
-  /** A state was read from disk, was dropped, or came with a snapshot. */
+  /** Called when a state is read from disk, dropped, or installed from a snapshot. */
   onLoaded(identity: Identity, { durableThrough, appliedThrough, configurations }: LoadedState): void {
     this.directories.of(identity).stateThrough = durableThrough;
     if (configurations === null) return;
     this.mustHold('state', identity, appliedThrough, appliedThrough, slotsOf(configurations));
   }
 
-  /** A snapshot became the state of a replica. The log must still have everything after it. */
+  /** Called when a replica installs a snapshot. The log must still contain every entry after it. */
   onInstalled(identity: Identity, slot: Slot): void {
     const { cutThrough } = this.directories.of(identity);
     if (slot < cutThrough)
@@ -187,8 +187,7 @@ export class Votes {
       case 'accepted':
         this.mustHavePromised(directory, message.ballot, 'accepted');
         for (const slot of message.slots) {
-          // If a snapshot has covered the slot meanwhile, the chosen value is known, and any vote agrees with
-          // it.
+          // If a snapshot has since covered the slot, the chosen value is known, and any vote agrees with it.
           if (slot <= directory.chosenThrough) continue;
           const at = directory.accepted.get(slot);
           if (at === undefined || before(at, message.ballot))
@@ -238,7 +237,7 @@ export class Votes {
     this.directories.noteKnown(chosenThrough);
   }
 
-  /** S9: a state, and a log that was cut, hold every configuration that later slots may need. */
+  /** S9: a state, and a truncated log, must hold every configuration that later slots may need. */
   private mustHold(
     what: string,
     { replicaId }: Identity,

@@ -1,13 +1,13 @@
 /**
- * What a lesson may say. Each method looks whether it is true, in the record of the run and on the disks, and returns
- * the words for it. If it is not true, it throws: then there is no lesson.
+ * The verified claims from which a lesson's narration is built. Each method checks its claim against the run's
+ * recording and the disks, and returns the text for it. If the claim is false, the method throws and the lesson fails.
  *
- * "Since" means since the last moment that the lesson told.
+ * "Since" means since the lesson's last narrated moment.
  */
 import { EMPTY } from './shown-disks.js';
 import { lastWith, REPLICAS, type Stage, type Told } from './stage.js';
 
-/** Words that were found to be true. */
+/** The text of a claim that has been verified. */
 export class Fact {
   constructor(readonly text: string) {}
 }
@@ -25,12 +25,12 @@ export class Facts {
     return fact(this.stage.leads(id), `replica ${id} leads with ballot ${this.stage.disk(id).promised}`);
   }
 
-  /** As leads(), for readers who have not heard of ballots yet. */
+  /** Like leads(), for readers who have not been introduced to ballots yet. */
   isLeader(id: number): Fact {
     return fact(this.stage.leads(id), `replica ${id} leads`);
   }
 
-  /** For a leader that is cut off, or whose successor leads already. */
+  /** For a leader that is partitioned, or whose successor has already been elected. */
   stillLeads(id: number): Fact {
     return fact(this.stage.leads(id), `replica ${id} still believes that it leads`);
   }
@@ -42,7 +42,7 @@ export class Facts {
     );
   }
 
-  /** These replicas have the value on their disks, and no other has. */
+  /** Exactly these replicas have the value on disk. */
   hold(ids: readonly number[], value: string): Fact {
     const slot = this.#slotOf(value);
     const holders = REPLICAS.filter((id) => this.stage.disk(id).at(slot)?.value === value);
@@ -71,7 +71,7 @@ export class Facts {
     return fact(!this.stage.disks.chosenIn(slot).includes(value), `${value} is not chosen`);
   }
 
-  /** The rule of all rules is broken. */
+  /** The fundamental safety rule, one chosen value for each slot, is violated. */
   hasTwoValues(slot: number): Fact {
     const values = this.stage.disks.chosenIn(slot);
     return fact(
@@ -120,7 +120,7 @@ export class Facts {
     );
   }
 
-  /** The replica died before it heard that a majority has the value. */
+  /** The replica died before it learned that a majority has the value. */
   neverHeard(id: number, value: string): Fact {
     const slot = this.#slotOf(value);
     return fact(this.stage.knownThrough(id) < slot, `replica ${id} never hears that a majority has ${value}`);
@@ -138,7 +138,7 @@ export class Facts {
     return fact(entries.length === 0 && promised === '', `the disk of replica ${id} is empty`);
   }
 
-  /** The members are written down with the disk that the replica has now. */
+  /** The configuration lists the replica with its current disk (incarnation). */
   isAdmitted(id: number): Fact {
     return fact(this.stage.isMember(id), `replica ${id} is admitted with its new disk`);
   }
@@ -157,7 +157,7 @@ export class Facts {
     return fact(ballot, `replica ${id} promises to accept nothing below ballot ${ballot}`);
   }
 
-  /** With its promise, the replica says what it has accepted that may not be chosen. */
+  /** In its promise, the replica reports an accepted value that it does not know to be chosen. */
   reported(id: number, to: number, value: string): Fact {
     const slot = this.#slotOf(value);
     const has = this.stage.disk(id).at(slot)?.value === value && this.stage.knownThrough(id) < slot;
@@ -165,7 +165,7 @@ export class Facts {
     return fact(has && isSaid, `replica ${id} says that it has accepted ${value}, in slot ${slot}`);
   }
 
-  /** The replica gave up, and did not stand for election again. */
+  /** The replica gave up and did not campaign again. */
   waited(id: number): Fact {
     return fact(
       !this.#last({ type: 'preparing', replica: id }) && !this.stage.leads(id),
@@ -173,7 +173,7 @@ export class Facts {
     );
   }
 
-  /** The disk of the replica knows less than it promised. */
+  /** The replica's disk lacks a promise that the replica made. */
   forgot(id: number, ballot: string): Fact {
     const { promised } = this.stage.disk(id);
     const isForgotten = this.stage.saw({ type: 'promised', replica: id, ballot });
@@ -214,7 +214,7 @@ export class Facts {
     return fact(isRefused, `replica ${id} refuses what replica ${from} sends`);
   }
 
-  /** The last step or message since then that has these fields. */
+  /** The last step or message since the previous moment that has these fields. */
   #last(fields: Partial<Told>): Told | undefined {
     return lastWith(this.since, fields);
   }
@@ -232,7 +232,7 @@ export class Facts {
   }
 }
 
-/** @throws FalseClaim unless `evidence` is true, or something that was found */
+/** @throws FalseClaim unless `evidence` is truthy */
 function fact(evidence: unknown, text: string): Fact {
   if (!evidence) throw new FalseClaim(`it is not true that ${text}`);
   return new Fact(text);

@@ -1,4 +1,7 @@
-/** The lessons that the console shows (packages/console/src/scenarios). `scripts/lessons.mjs` writes them there. */
+/**
+ * The Paxos lessons that the console shows (packages/console/src/scenarios). `scripts/lessons.mjs` generates them into
+ * that directory.
+ */
 import type { Parts } from '../parts.js';
 import { DUEL } from './duel.js';
 import { HALF_ACCEPTED } from './half-accepted.js';
@@ -22,7 +25,10 @@ export interface ToldLesson extends Omit<Lesson, 'play'> {
   readonly moments: readonly Moment[];
 }
 
-/** Plays a lesson on the simulator. @throws Error if it is not true any more */
+/**
+ * Plays a lesson on the simulator.
+ * @throws Error if one of its claims no longer holds
+ */
 export async function tellLesson({ play, ...lesson }: Lesson, parts?: Parts): Promise<ToldLesson> {
   const story = new Story(lesson.seed, parts);
   await play(story);

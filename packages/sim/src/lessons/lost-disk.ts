@@ -1,6 +1,6 @@
 import { type Lesson, said } from './story.js';
 
-/** Several times what an election takes. */
+/** Several times the duration of an election. */
 const LONG_MS = 4_000;
 
 export const LOST_DISK: Lesson = {

@@ -2,7 +2,7 @@ import type { Parts } from '../parts.js';
 import type { Stage, Wish } from './stage.js';
 import { type Lesson, said, type Story } from './story.js';
 
-/** A planted bug: replica 2 says what it promises, and does not write it to its disk. */
+/** A planted bug: replica 2 sends its promise without writing it to disk. */
 const WRITES_NO_PROMISE: Parts = {
   log: (log, { id }) => {
     if (id !== 2) return;
@@ -94,7 +94,9 @@ async function begin(story: Story, bug?: Parts): Promise<{ readonly stage: Stage
   return { stage, green };
 }
 
-/** Replica 2 dies just after its promise has left. When it is back, it reaches replica 1 and not replica 3. */
+/**
+ * Crashes replica 2 just after it has sent its promise. After the restart, it can reach replica 1 but not replica 3.
+ */
 async function crash(stage: Stage): Promise<void> {
   await stage.elected(3);
   stage.kill(2);

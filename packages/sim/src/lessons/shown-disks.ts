@@ -1,13 +1,13 @@
-/** What the logs on the disks hold, for people: promises, and what is in each slot. */
+/** A human-readable view of the logs on the simulated disks: the promises, and the entry in each slot. */
 import { compareBallots, formatBallot, type LogEntry, type Persist, type Slot, type Value } from '@kvd/paxos';
 import { decodeCommand } from '@kvd/protocol';
 import { decodeBatch, type LogStore } from '@kvd/replica';
 import { text } from '../reference/plain-txn.js';
 
-/** An entry of the log. `value` is what was put, `members`, or `empty` for a no-op. */
+/** A log entry. `value` is the value that was put, `members` for a configuration, or `empty` for a no-op. */
 export interface ShownEntry {
   readonly slot: Slot;
-  /** The ballot at which the value was accepted; empty: the entry was fetched as chosen. */
+  /** The ballot at which the value was accepted, or an empty string if the entry was fetched as already chosen. */
   readonly ballot: string;
   readonly value: string;
 }
@@ -29,7 +29,7 @@ export class ShownDisk {
     return this.#entries.get(slot);
   }
 
-  /** A write of the log is on the disk. To accept a value is a promise, too. */
+  /** Called when a log write has become durable. Accepting a value implies a promise for its ballot. */
   onWritten({ promised, entries, chosenThrough = 0 }: Persist): void {
     for (const ballot of [promised, ...entries.map((entry) => (entry.chosen ? undefined : entry.ballot))]) {
       if (ballot === undefined || (this.#highest && compareBallots(ballot, this.#highest) <= 0)) continue;
@@ -41,10 +41,10 @@ export class ShownDisk {
   }
 }
 
-/** All disks that there ever were, by the incarnation of the replica. */
+/** Every disk that has existed in the run, by replica incarnation. */
 export class ShownDisks {
   readonly #disks = new Map<string, ShownDisk>();
-  /** Who had which value on disk at which ballot, by slot. */
+  /** For each slot and ballot, the value and the replicas that had it on disk. */
   readonly #votes = new Map<Slot, Map<string, { readonly value: string; readonly voters: Set<string> }>>();
 
   constructor(private readonly replicas = 3) {}
@@ -55,7 +55,7 @@ export class ShownDisks {
     return disk;
   }
 
-  /** Notes everything that is written to this disk from now on. */
+  /** Records all further writes to this disk. */
   observe(log: LogStore, incarnation: string): void {
     const disk = this.of(incarnation);
     const write = log.write.bind(log);
@@ -69,7 +69,7 @@ export class ShownDisks {
       });
   }
 
-  /** The values that a majority has had on disk at one ballot. Of a cluster that is in order: at most one. */
+  /** The values that a majority has had on disk at the same ballot. A correct cluster has at most one. */
   chosenIn(slot: Slot): string[] {
     const votes = [...(this.#votes.get(slot)?.values() ?? [])];
     return [
@@ -77,7 +77,7 @@ export class ShownDisks {
     ];
   }
 
-  /** The value that was proposed in the slot at the ballot; undefined: it is on no disk yet. */
+  /** The value proposed in the slot at the ballot, or undefined if it is not on any disk yet. */
   proposedAt(slot: Slot, ballot: string): string | undefined {
     return this.#votes.get(slot)?.get(ballot)?.value;
   }
@@ -97,7 +97,7 @@ function shown({ slot, ballot, value, chosen }: LogEntry): ShownEntry {
   return { slot, ballot: chosen ? '' : formatBallot(ballot), value: valueText(value) };
 }
 
-/** What was put, or the kind of the value. */
+/** The value that was put, or else the type of the value. */
 export function valueText(value: Value): string {
   if (value.type !== 'batch') return value.type === 'noop' ? EMPTY : MEMBERS;
   const commands = decodeBatch(value.bytes).commands.map(decodeCommand);

@@ -1,4 +1,4 @@
-/** What replicas said to each other, for people. */
+/** A human-readable view of the messages between replicas. */
 import type { Stage } from './stage.js';
 
 export interface ShownMessage {
@@ -9,20 +9,20 @@ export interface ShownMessage {
   readonly underWay: readonly number[];
   readonly message: string;
   readonly ballot: string;
-  /** 0: it is about no single slot. */
+  /** 0 if the message does not concern a single slot. */
   readonly slot: number;
-  /** The value that is to be accepted or was accepted; empty: none. */
+  /** The value being proposed or acknowledged as accepted, or an empty string for none. */
   readonly value: string;
 }
 
-/** Messages that a lesson is about. Heartbeats and the like are left out. */
+/** The message types that lessons show. Heartbeats and the like are omitted. */
 const SHOWN: ReadonlySet<string> = new Set(['prepare', 'promise', 'nack', 'accept', 'accepted', 'chosen']);
-/** A message takes 1 ms. One that took longer is lost. */
+/** A message takes 1 ms. One that has been in flight for longer than this was lost. */
 const UNDER_WAY_MS = 1.5;
 
 /**
- * The messages that were sent or arrived since then. Messages that left together are shown as one. Repeated
- * messages, and those to replicas that are down, are left out.
+ * The messages that were sent or arrived after `sinceMs`. A broadcast is shown as one message. Retransmissions, and
+ * messages to replicas that are down, are omitted.
  */
 export function shownMessages(stage: Stage, sinceMs: number): ShownMessage[] {
   const shown = new Map<string, ShownMessage>();
@@ -46,7 +46,7 @@ export function shownMessages(stage: Stage, sinceMs: number): ShownMessage[] {
   return [...shown.values()];
 }
 
-/** Adds the values to the messages. They are read from the disks, so some are known a little later. */
+/** Adds the values to the messages. The values are read from the disks, so some become known only slightly later. */
 export function nameValues(messages: readonly ShownMessage[], stage: Stage): ShownMessage[] {
   return messages.map((each) =>
     each.message === 'accept' || each.message === 'accepted'

@@ -1,6 +1,7 @@
 /**
- * Three replicas of the simulator, for a lesson: real replicas on a virtual network and disks. The lesson waits until
- * something has happened, and breaks or asks something at that very moment. The same seed gives the same run.
+ * The simulated three-replica cluster on which a lesson runs: real replicas on a virtual network and virtual disks. A
+ * lesson waits for a condition, then injects a fault or sends a request at exactly that moment. The same seed always
+ * produces the same run.
  */
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
@@ -12,12 +13,12 @@ import { findTarget } from '../run/cluster.js';
 import { World } from '../run/world.js';
 import { type ShownDisk, ShownDisks } from './shown-disks.js';
 
-/** A lesson waits so long for what it expects, in virtual time. */
+/** The maximum virtual time that a lesson waits for a condition. */
 const PATIENCE_MS = 8_000;
 export const REPLICAS = [1, 2, 3] as const;
 const KEY = 'colour';
 
-/** A step of a replica, or a message, as the files that the console plays have them (TESTING.md). */
+/** A replica's step or a message, in the format of the trace files that the console plays (TESTING.md). */
 export interface Told {
   readonly type: string;
   readonly at: number;
@@ -30,11 +31,11 @@ export interface Told {
   readonly arrives?: number | null;
 }
 
-/** What a client wanted to have stored, and what it was told. */
+/** A client's put and the response to it. */
 export interface Wish {
   readonly value: string;
   readonly replica: number;
-  /** Null: no answer came yet. */
+  /** Null until the response arrives. */
   answer: 'done' | 'unknown' | null;
 }
 
@@ -42,13 +43,13 @@ export class Stage {
   readonly world: World;
   readonly wishes: Wish[] = [];
   readonly cuts = new Set<string>();
-  /** How many things the lesson has broken so far. */
+  /** The number of faults that the lesson has injected so far. */
   faults = 0;
   readonly disks = new ShownDisks();
 
   private constructor(
     seed: number,
-    /** Parts with a planted bug. */
+    /** The overrides that plant a bug. */
     readonly bug: Parts,
   ) {
     const log = (store: LogStore, owner: PartOwner): void => {
@@ -58,12 +59,12 @@ export class Stage {
     this.world = new World(lessonPlan(seed), { parts: { ...bug, log }, records: true });
   }
 
-  /** No bug is planted, so the judges of the simulator must find nothing wrong. */
+  /** True if no bug is planted, in which case the invariant checkers must find no violation. */
   get isHonest(): boolean {
     return this.bug === REAL_PARTS;
   }
 
-  /** Opens a cluster that replica 1 leads. */
+  /** Starts a cluster with replica 1 as the leader. */
   static async open(seed: number, bug: Parts = REAL_PARTS): Promise<Stage> {
     const stage = new Stage(seed, bug);
     for (const host of stage.world.hosts) stage.world.clock.after(host.id, () => host.start());
@@ -71,7 +72,10 @@ export class Stage {
     return stage;
   }
 
-  /** Runs the cluster until `isSo`. @throws Error if that does not come about */
+  /**
+   * Runs the cluster until `isSo` returns true.
+   * @throws Error if that does not happen in time
+   */
   async until(what: string, isSo: () => boolean): Promise<void> {
     const { clock } = this.world;
     const endMs = clock.nowMs + PATIENCE_MS;
@@ -106,7 +110,7 @@ export class Stage {
     while (await this.#step(endMs));
   }
 
-  /** What happened so far. Messages that are on their way have `arrives` null. */
+  /** The steps recorded so far. For a message in flight, `arrives` is null. */
   get told(): readonly Told[] {
     return (this.world.journal.recording?.events ?? []) as unknown as Told[];
   }
@@ -125,7 +129,7 @@ export class Stage {
     return this.disks.of(this.host(id).identity?.incarnation ?? '');
   }
 
-  /** The replica that leads with the highest ballot; 0: none. */
+  /** The leader with the highest ballot, or 0 if there is none. */
   get leader(): number {
     const { id } = findTarget(this.world, 'leader');
     return this.leads(id) ? id : 0;
@@ -135,17 +139,17 @@ export class Stage {
     return this.host(id).replica?.status().role === 'leader';
   }
 
-  /** The replica that this one follows; 0: it knows no leader. */
+  /** The leader that this replica follows, or 0 if it has none. */
   follows(id: number): number {
     return this.host(id).replica?.status().leader ?? 0;
   }
 
-  /** Has a step or message with these fields ever been told? */
+  /** True if a step or message with these fields has been recorded. */
   saw(fields: Partial<Told>): boolean {
     return lastWith(this.told, fields) !== undefined;
   }
 
-  /** Do the latest members that were chosen name the replica with the disk that it has now? */
+  /** True if the latest chosen configuration includes the replica with its current disk (incarnation). */
   isMember(id: number): boolean {
     return this.world.votes.chain.members.some(
       ({ incarnation }) => incarnation === this.host(id).identity?.incarnation,
@@ -162,7 +166,7 @@ export class Stage {
     return Math.min(...known) > 0 && Math.min(...known) === Math.max(...known);
   }
 
-  /** All disks hold the same values. */
+  /** True if all disks hold the same values. */
   get hasEqualLogs(): boolean {
     const logs = REPLICAS.map((id) =>
       this.disk(id)
@@ -172,9 +176,9 @@ export class Stage {
     return this.isSettled && new Set(logs).size === 1;
   }
 
-  // What a lesson does
+  // Actions of a lesson
 
-  /** A client asks a replica to store a value. */
+  /** Sends a client's put to a replica. */
   put(replica: number, value: string): Wish {
     const wish: Wish = { value, replica, answer: null };
     const command = encodeCommand({
@@ -197,7 +201,7 @@ export class Stage {
     return wish;
   }
 
-  /** Cuts every link between `some` and the others. What is on its way there is lost. */
+  /** Cuts every link between `some` and `others`. Messages in flight on those links are lost. */
   cut(some: readonly number[], others: readonly number[]): void {
     this.faults += 1;
     this.#eachWay(some, others, (from, to) => {
@@ -219,7 +223,7 @@ export class Stage {
     this.host(id).heldDown += 1;
   }
 
-  /** The replica stands for election at once, without asking the others whether they would let it. */
+  /** Makes the replica campaign immediately, without a probe (Raft: pre-vote). */
   stand(id: number): void {
     this.host(id).deliver(() => this.host(id).replica?.campaign());
   }
@@ -257,7 +261,7 @@ export class Stage {
     world.guard(() => {
       more = world.clock.step(endMs);
     });
-    // Asynchronous work, such as opening a directory, ends before the next event.
+    // Let asynchronous work, such as opening a directory, finish before the next event.
     await new Promise((resolve) => setImmediate(resolve));
     world.network.flush();
     return more;
@@ -271,7 +275,7 @@ export function lastWith(steps: readonly Told[], fields: Partial<Told>): Told | 
   );
 }
 
-/** kvd's own timing, on a network and disks that do nothing unexpected. */
+/** The plan for lessons: kvd's real timing, with a network and disks that have no faults or jitter. */
 export function lessonPlan(seed: number): Plan {
   return {
     seed,

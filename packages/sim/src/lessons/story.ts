@@ -1,32 +1,32 @@
 /**
- * Collects the moments of a lesson: a sentence made of facts, the disks as they are then, and the messages since the
- * moment before. The console shows them (packages/console/src/scenarios).
+ * Collects the narrated moments of a lesson. Each has a sentence built from verified facts, the disk contents at that
+ * time, and the messages since the previous moment. The console displays them (packages/console/src/scenarios).
  */
 import { type Fact, Facts, FalseClaim } from './facts.js';
 import { type Parts, REAL_PARTS } from '../parts.js';
 import { nameValues, type ShownMessage, shownMessages } from './shown-messages.js';
 import { REPLICAS, Stage } from './stage.js';
 
-/** A script that breaks things on a cluster of the simulator, and tells what came of it. */
+/** A script that injects faults into a simulated cluster and narrates the results. */
 export interface Lesson {
   readonly name: string;
   readonly title: string;
-  /** The question behind it, in a line. */
+  /** A one-line summary of the question that the lesson addresses. */
   readonly about: string;
-  /** Decides which replica misses the leader first, and how long everything takes. */
+  /** Determines which replica's election timeout fires first, and all other timing. */
   readonly seed: number;
-  /** @throws FalseClaim, or Error when something that it waits for does not come about */
+  /** @throws FalseClaim, or Error if a condition that it waits for never becomes true */
   readonly play: (story: Story) => Promise<void>;
 }
 
-/** What the console gets. All of it is read from the run, except `why` and the question. */
+/** One moment, as the console receives it. Everything except `why` and the question is taken from the run. */
 export interface Moment {
   readonly sentence: string;
-  /** What the rule is, in general. It speaks of no replica, ballot or value. */
+  /** The general rule behind this moment. It mentions no specific replica, ballot or value. */
   readonly why: string;
-  /** Asked after this moment. The next one has the answer. */
+  /** A question posed after this moment. The next moment reveals the answer. */
   readonly question: Question | null;
-  /** Something was broken, or somebody stood for election, since the moment before. */
+  /** Whether a fault was injected, and whether a replica campaigned, since the previous moment. */
   readonly isFault: boolean;
   readonly isElection: boolean;
   readonly replicas: readonly ShownReplica[];
@@ -40,7 +40,7 @@ export interface Question {
   readonly text: string;
   readonly answers: readonly string[];
   readonly right: number;
-  /** For each answer why it fails; empty for the right one. */
+  /** For each answer, why it is wrong; an empty string for the correct one. */
   readonly fails: readonly string[];
 }
 
@@ -54,20 +54,20 @@ export interface ShownReplica {
     readonly slot: number;
     readonly value: string;
     readonly ballot: string;
-    /** Does this replica know that it is chosen? */
+    /** True if this replica knows that the entry is chosen. */
     readonly isKnown: boolean;
   }[];
 }
 
-/** A question, and for each answer the fact that makes it right. The next moment has to prove exactly one. */
+/** A question, with the fact that would make each answer correct. The next moment must prove exactly one of them. */
 interface Asked {
   readonly text: string;
   readonly answers: Readonly<Record<string, (facts: Facts) => Fact>>;
-  /** Why each wrong answer fails, in their order. */
+  /** Why each wrong answer is wrong, in the order of the answers. */
   readonly fails?: readonly string[];
 }
 
-/** The only words allowed between facts, so that a sentence claims nothing that was not checked. */
+/** The only words allowed between facts, so that a sentence cannot make an unverified claim. */
 const BETWEEN =
   /^(?:[\s,.;:]|\b(?:and|but|so|then|now|while|because|before that|after that|once more|meanwhile|although)\b)*$/i;
 /** Words that would make a general rule sound like an event of this run. */
@@ -83,27 +83,30 @@ export class Story {
   #faults = 0;
   #asked: Asked | null = null;
 
-  /** @param parts a test may plant a bug in all clusters of the lesson */
+  /** @param parts lets a test plant a bug in all clusters of the lesson */
   constructor(
     readonly seed: number,
     readonly parts: Parts = REAL_PARTS,
   ) {}
 
-  /** Starts a new cluster, which all that follows is about. @param bug the bug that the lesson is about */
+  /**
+   * Starts a new cluster, to which all following moments refer.
+   * @param bug the bug that the lesson demonstrates
+   */
   async open(bug: Parts = this.parts): Promise<Stage> {
     this.#stage = await Stage.open(this.seed, bug);
     this.skip();
     return this.#stage;
   }
 
-  /** Leaves out what happened since the last moment. */
+  /** Omits everything that happened since the last moment. */
   skip(): void {
     this.#from = this.#open.told.length;
     this.#sinceMs = this.#open.nowMs;
     this.#faults = this.#open.faults;
   }
 
-  /** @throws FalseClaim if the sentence says what did not happen */
+  /** @throws FalseClaim if the sentence claims something that did not happen */
   tell(sentence: (facts: Facts) => string, why = '', asks: Asked | null = null): void {
     const stage = this.#open;
     const since = stage.told.slice(this.#from);
@@ -128,7 +131,7 @@ export class Story {
     this.skip();
   }
 
-  /** The moments, once all is told. */
+  /** Returns the moments, once the lesson is complete. */
   finish(): readonly Moment[] {
     return this.moments.map((moment, i) => ({
       ...moment,
@@ -136,7 +139,7 @@ export class Story {
     }));
   }
 
-  /** Puts the question of the moment before there, now that its answer can be seen. */
+  /** Attaches the pending question to the previous moment, now that its answer can be determined. */
   #answer(facts: Facts): void {
     const last = this.moments.at(-1);
     if (this.#asked === null || last === undefined) return;
@@ -159,7 +162,7 @@ export class Story {
   }
 }
 
-/** Joins facts to a sentence. */
+/** Joins facts into a sentence. */
 export function said(words: TemplateStringsArray, ...facts: readonly Fact[]): string {
   const free = words.find((text) => !BETWEEN.test(text));
   if (free !== undefined) throw new FalseClaim(`“${free.trim()}” is no fact`);
@@ -167,7 +170,7 @@ export function said(words: TemplateStringsArray, ...facts: readonly Fact[]): st
   return text.replace(/(^|\. )([a-z])/g, (_, before: string, first: string) => before + first.toUpperCase());
 }
 
-/** "Replica 1 …, and it …" */
+/** Replaces a repeated subject with a pronoun: "Replica 1 …, and it …" */
 function textOf(fact: Fact | undefined, before: Fact | undefined): string {
   const { text = '' } = fact ?? {};
   const [subject] = /^replica \d /.exec(text) ?? [];

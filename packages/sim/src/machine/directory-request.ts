@@ -1,15 +1,15 @@
-/** How a process opens its data directory. Some settings differ between its lives. */
+/** The options with which a simulated process opens its data directory. Some vary from one restart to the next. */
 import { DEFAULT_STATE_OPTIONS, type openMemoryDirectory } from '@kvd/store';
 import type { Random } from '../run/random.js';
 
-/** Values of the workload have about five characters. */
+/** The workload's values are about five characters long. */
 const APART_BYTES = 4;
 const SPAN_REVISIONS = 32;
 const FIRST_LIFE = 1;
 
 interface ProcessFacts {
   readonly replicaId: number;
-  /** The list of founders, or an empty string for a replica that joins. */
+  /** The list of founding members, or an empty string for a replica that joins. */
   readonly founding: string;
   readonly witness: boolean;
   readonly life: number;
@@ -27,12 +27,12 @@ export function directoryRequest(
     newIncarnation: () => random.identifier(),
     state: {
       cacheBytes: random.chance(0.5) ? 4 * 1024 : 1024 * 1024,
-      // Every other life of the process stores large values apart.
+      // Every second process on a machine stores large values separately.
       apartBytes: life % 2 === 0 ? APART_BYTES : DEFAULT_STATE_OPTIONS.apartBytes,
       spanRevisions: SPAN_REVISIONS,
-      // Some lives delete the keys of a range together, others one by one. The resulting state is the same.
+      // Some processes delete the keys of a range in bulk, others one by one. The resulting state is the same.
       togetherKeys: life % 2 === 0 ? 2 : 1_000,
-      // The first life leaves versions as a program wrote them that knew no spans.
+      // The first process writes versions in the layout of a release without spans.
       versions: life === FIRST_LIFE ? 'one-order' : 'spans',
       level,
     },

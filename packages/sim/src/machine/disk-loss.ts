@@ -1,6 +1,6 @@
 /**
- * Remembers that a machine's disk was lost or damaged, until it is known to be whole again. Only the
- * simulator knows this; the process has to find out by itself.
+ * Tracks that a machine's disk was lost or damaged, until it is known to be intact again. Only the simulator has this
+ * information; the process must detect the damage itself.
  */
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
 
@@ -17,8 +17,8 @@ export class DiskLoss {
   private loss: Loss | null = null;
 
   /**
-   * The content of the disk is gone or wrong. With `isForGood` no start can tell. Otherwise the next start
-   * finds the directory whole, or sets it aside and begins a new one.
+   * Records that the disk's content is lost or incorrect. If `isForGood` is true, no startup check can detect it.
+   * Otherwise the next start either finds the directory intact, or quarantines it and creates a new one.
    */
   note({ incarnation }: Identity, life: number, through: Slot, isForGood: boolean): void {
     this.loss = { incarnation, life, through, isForGood };
@@ -29,8 +29,8 @@ export class DiskLoss {
   }
 
   /**
-   * Forgets the loss once a later start has verified the disk and the state has reached the slot that it had
-   * before. The start may have dropped the state.
+   * Clears the loss once a later start has verified the disk and the state has caught up to its previous slot. That
+   * start may have dropped the state.
    */
   forgetIfRepaired(life: number, stateThrough: Slot): void {
     const { loss } = this;

@@ -1,14 +1,13 @@
 /**
- * A virtual disk: a data directory in memory, and the time that reads and writes take. It keeps the writes
- * that were asked for and are not done yet; a crash loses them. Writes are done in order. With two queues,
- * the writes of the log and those of the state each have an order of their own.
+ * A simulated disk: an in-memory data directory with read and write latency. It tracks the writes in flight, which a
+ * crash loses. Writes complete in order. With two queues, log writes and state writes are ordered independently.
  */
 import { type MemoryContent, MemoryDisk, type Schedule, StoreError } from '@kvd/store';
 import type { VirtualClock } from '../run/clock.js';
 import type { DamagedPart, WritesAtCrash } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
-/** Earlier versions of the side file to keep. A power cut can bring one of them back. */
+/** The number of earlier versions of the side file to keep. A power failure can revert the file to one of them. */
 const SIDE_HISTORY = 8;
 const SIDE_EVERY = 3;
 const SYNCED_AT_FORMAT = 1;
@@ -21,24 +20,22 @@ export interface DiskTimes {
   readonly readMs: number;
 }
 
-/** Writes that are done in order. */
+/** A queue of writes that complete in order. */
 interface Queue {
-  /** Time at which the last write will be done. */
+  /** The time at which the last write will complete. */
   lastMs: number;
 }
 
 interface Write {
   readonly task: () => void;
   readonly queue: Queue;
-  /** True when the write is done or was lost. */
+  /** True if the write has completed or was lost. */
   over: boolean;
 }
 
 export class VirtualDisk {
   slowness = 1;
-  /**
-   * True when the disk was wiped, damaged or exchanged. On any other disk a process must find nothing wrong.
-   */
+  /** True if the disk was wiped, damaged or swapped. On any other disk, a process must not report damage. */
   isTampered = false;
   private directory = new MemoryDisk();
   private stuck = false;
@@ -49,16 +46,16 @@ export class VirtualDisk {
   /** Number of the current process. Completions for earlier processes are ignored. */
   private life = 0;
   private sides: Buffer[] = [];
-  /** The older version that a power cut brought back. */
+  /** The older version of the side file that a power failure reverted to. */
   private laggingSide: Buffer | null = null;
-  /** True when the log lost its last writes and no start has noticed yet. The side file reveals it. */
+  /** True if the log lost its last writes and no start has detected that yet. The side file reveals the loss. */
   private hasLostTail = false;
 
   constructor(
     private readonly clock: VirtualClock,
     private readonly random: Random,
     private readonly times: DiskTimes,
-    /** Hands a completion to the process that waits for it. */
+    /** Delivers a completion to the process that is waiting for it. */
     private readonly complete: (run: () => void) => void,
   ) {}
 
@@ -71,15 +68,13 @@ export class VirtualDisk {
     this.isTampered = true;
   }
 
-  /** The schedule of a process that starts now. */
+  /** Creates the I/O schedule for a process that is starting. */
   newSchedule(onWrite: () => void): Schedule {
     this.life += 1;
     return this.schedule(this.queues[0], onWrite);
   }
 
-  /**
-   * A second schedule for the state of that process. Its writes and those of the log can overtake each other.
-   */
+  /** Creates a second schedule, for that process's state. Its writes may be reordered relative to the log's. */
   stateSchedule(onWrite: () => void): Schedule {
     return this.schedule(this.queues[1], onWrite);
   }
@@ -101,8 +96,8 @@ export class VirtualDisk {
   }
 
   /**
-   * The process dies. Returns how many of the writes under way reached the disk all the same; nobody heard of
-   * them.
+   * Simulates a process crash. Returns how many of the writes in flight still reached the disk; none of them is
+   * acknowledged.
    */
   crash(writes: WritesAtCrash, sideLags: boolean): number {
     let reached = 0;
@@ -138,7 +133,7 @@ export class VirtualDisk {
 
   failWrites(part: 'log' | 'state', error: 'no-space' | 'io', extent: 'once' | 'always'): void {
     for (const content of this.contents(part)) {
-      // A disk that stays full takes writes to the write-ahead file, whose room is ready.
+      // A disk that stays full still accepts writes to the WAL file, because its space is preallocated.
       if (content === this.memory.ahead && error === 'no-space' && extent === 'always') continue;
       content.failWrites(new StoreError(error, `injected: ${error}`), extent);
     }
@@ -166,7 +161,7 @@ export class VirtualDisk {
     this.hurry();
   }
 
-  /** Gives the writes under way the speed of the healed disk. */
+  /** Reschedules the writes in flight at the speed of the healed disk. */
   private hurry(): void {
     let atMs = this.clock.nowMs;
     for (const write of this.writes) {
@@ -187,7 +182,7 @@ export class VirtualDisk {
   loseTail(part: 'log' | 'state', batches: number): void {
     this.isTampered = true;
     const contents = this.contents(part);
-    // The log's database and its write-ahead file lose theirs independently.
+    // The log's database and its WAL file lose their last writes independently.
     if (part === 'log') contents[batches % contents.length]?.loseTail(batches);
     else for (const content of contents) content.loseTail(batches);
     if (part === 'log') this.hasLostTail = true;
@@ -216,7 +211,7 @@ export class VirtualDisk {
     const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(where * records.length)];
     if (record !== undefined && record.content === memory.ahead) {
-      // Only the side file tells a flipped bit in the last write from a torn write.
+      // Only the side file distinguishes a flipped bit in the last write from a torn write.
       if (!this.isSideCurrent) return false;
       this.hasLostTail = true;
     }
@@ -232,17 +227,14 @@ export class VirtualDisk {
     return copy;
   }
 
-  /** The directory was formatted anew. Side files of the old directory cannot come back. */
+  /** Called when the directory is reformatted. The old directory's side files can no longer reappear. */
   formatted(): void {
     this.sides = [];
     this.hasLostTail = false;
     this.rememberSide();
   }
 
-  /**
-   * True when the side file knows of the last write. Otherwise no start can notice that the log lost its
-   * tail.
-   */
+  /** True if the side file reflects the last write. Otherwise no start can detect that the log lost its tail. */
   get isSideCurrent(): boolean {
     return this.laggingSide === null || this.memory.side?.equals(this.laggingSide) === false;
   }

@@ -1,7 +1,7 @@
 /**
- * One virtual machine of the cluster: its disk, its clock and the process on it, which is the product's
- * Replica on the product's stores. Starts, stops, kills and pauses the process, and starts it again when it
- * has ended.
+ * One simulated machine of the cluster: its disk, its clock, and its process, which is the production Replica running
+ * on the production stores. Starts, stops, kills and pauses the process, and restarts it after it exits, as a
+ * supervisor would.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { LEVEL, type TokenId } from '@kvd/protocol';
@@ -37,10 +37,10 @@ import { StorageGuard } from './storage-guard.js';
 import type { Surroundings } from './surroundings.js';
 
 const RESTART_MS = 400;
-/** The probability that something ends a check of the directory which has nothing to do with the disk. */
+/** The probability that a directory verification is aborted for a reason unrelated to the disk. */
 const CUT_SHORT = 0.1;
 
-/** The part of a state that is changed to make it diverge. */
+/** The part of a state that is modified to make it diverge. */
 interface StateInside {
   readonly model: { readonly runningHash: { mix(value: number): void } };
 }
@@ -58,32 +58,32 @@ export class Host implements Station {
   private kept: KvState | null = null;
   /** Number of the current process, or of the next one while none runs. */
   life = 0;
-  /** True when there is something to start here: a founder, or a replica that is to join. */
+  /** True if this machine has a replica to start: a founding member, or one that is to join. */
   isInstalled: boolean;
-  /** True when it was told that it is no longer a member, and stopped. */
+  /** True if the replica was notified of its removal from the cluster, and has stopped. */
   isRemoved = false;
   wallOffsetMs = 0;
-  /** Speed of its clock. At 2 it ticks twice as often. */
+  /** The rate of its clock. At 2, it ticks twice as often. */
   drift = 1;
   /** Number of faults that keep the machine down. */
   heldDown = 0;
   private readonly random: Random;
-  /** Decides what becomes of the checks of the directory. */
+  /** The random stream that decides the outcome of directory verifications. */
   private readonly checks: Random;
   private readonly inbox = new Inbox((event) => this.run(event));
   private fuse: { what: Fuse['what']; count: number; blow: () => void } | null = null;
   /**
-   * True when the process died in the middle of an event. What it still does in this event has no effect
-   * outside of it.
+   * True if the process died in the middle of an event. Whatever it does for the rest of that event has no external
+   * effect.
    */
   private zombie = false;
   private asyncWork = 0;
   clusterId = '';
-  /** The level of the log that its program understands (WIRE.md). */
+  /** The cluster version that its release supports (WIRE.md). */
   level = LEVEL;
   private clusterLevel = 0;
   private readonly dialler: Dialler;
-  /** True when it joins a cluster that others founded. */
+  /** True if it joins an existing cluster instead of bootstrapping one. */
   private joins: boolean;
   private places: readonly string[] = [];
   private readonly loss = new DiskLoss();
@@ -92,7 +92,7 @@ export class Host implements Station {
   constructor(
     readonly id: ReplicaId,
     private readonly world: Surroundings,
-    /** Number of the machine. It differs from the replica's id when two machines have the same one. */
+    /** The machine's number. It differs from the replica id when two machines have the same replica id. */
     readonly number: number = id,
   ) {
     this.address = addressOf(number);
@@ -118,14 +118,14 @@ export class Host implements Station {
 
   // The disk
 
-  /** Starts the machine with what is on its disk. */
+  /** Starts the machine with the current contents of its disk. */
   install(): void {
     this.isInstalled = true;
     this.isRemoved = false;
     this.start();
   }
 
-  /** Wipes the disk, and joins with the empty one. */
+  /** Wipes the disk, so that the replica rejoins with an empty one. */
   replaceDisk(): void {
     this.crash();
     this.disk.wipe();
@@ -133,18 +133,21 @@ export class Host implements Station {
     this.loseDisk(true);
   }
 
-  /** The next process listens elsewhere. `places`: where replicas may be since then. */
+  /**
+   * Changes the address on which the next process listens. `places` lists the addresses at which replicas may now be
+   * found.
+   */
   move(address: string, places: readonly string[]): void {
     this.address = address;
     this.places = places;
   }
 
-  /** From now on the process is started as one that joins. */
+  /** Makes all later processes start in join mode. */
   joinNext(): void {
     this.joins = true;
   }
 
-  /** Notes that the content of the disk is gone or wrong. With `isForGood` no start can tell. */
+  /** Records that the disk's content is lost or incorrect. If `isForGood` is true, no startup check can detect it. */
   loseDisk(isForGood: boolean): void {
     const { life, identity, world } = this;
     if (identity === null) return;
@@ -211,7 +214,7 @@ export class Host implements Station {
     this.ended();
   }
 
-  /** Stops the process as SIGTERM does: it hands over, flushes and exits. */
+  /** Stops the process gracefully, as SIGTERM does: it transfers leadership, flushes and exits. */
   stop(): void {
     const { replica, life } = this;
     if (replica === null || this.inbox.isPaused) {
@@ -236,7 +239,7 @@ export class Host implements Station {
     inbox.resume(() => life === this.life);
   }
 
-  /** Kills the process when it sends or writes for the `count`th time from now on. */
+  /** Arms a crash trigger, which kills the process on its `count`th send or write from now. */
   light(fuse: Fuse, blow: () => void): void {
     if (this.phase !== 'down') this.fuse = { ...fuse, blow };
   }
@@ -246,8 +249,8 @@ export class Host implements Station {
   }
 
   /**
-   * Makes the state differ from those of the other replicas, in memory and, after the next flush, on disk.
-   * Only its hash shows it.
+   * Makes the state diverge from the other replicas', in memory and, after the next flush, on disk. The difference
+   * shows only in the state hash.
    */
   diverge(): void {
     const { kept, identity, world } = this;
@@ -257,7 +260,7 @@ export class Host implements Station {
     insideOf(kept).model.runningHash.mix(1);
   }
 
-  // What reaches the process
+  // Events delivered to the process
 
   deliver(run: () => void): void {
     if (this.phase !== 'down') this.inbox.deliver(run);
@@ -287,7 +290,7 @@ export class Host implements Station {
     return this.isUp && isSameCluster && other.level >= this.clusterLevel;
   }
 
-  /** Replies to a request until the process ends. */
+  /** Creates a reply sink that forwards responses until the process ends. */
   sink(reply: ReplySink['reply'], token: TokenId): ReplySink {
     const { life } = this;
     return {
@@ -349,7 +352,7 @@ export class Host implements Station {
     };
     this.dialler.set(options.founding ?? options.contacts ?? []);
     observeLog(opened.log, opened.identity, this.storageOwner(), world);
-    // A rare bug is sought without the write-ahead file, so that its seed does not depend on the file's rounds.
+    // Search for a rare bug with the WAL disabled, so that its seed does not depend on the WAL's rounds.
     if ('seed' in parts) writeAsAtLevel(opened.log, 0);
     parts.log?.(opened.log, owner);
     const ports: ReplicaPorts = {
@@ -414,7 +417,7 @@ export class Host implements Station {
     world.journal.say(id, () => `${level === 'debug' ? '' : `${level} `}${name} ${JSON.stringify(fields)}`);
   }
 
-  /** Runs something in this process after a while, unless the process has ended. */
+  /** Runs a callback in this process after a delay, unless the process has ended by then. */
   private after(delayMs: number, run: () => void): void {
     const { life } = this;
     this.world.clock.after(delayMs, () => {
@@ -444,7 +447,7 @@ export class Host implements Station {
         for (let ticks = wereTwo && isQuiet ? 2 : 1; ticks > 0; ticks -= 1)
           this.run(() => replica.tick(wallMs));
       }
-      // As the daemon does (kvd/src/ticker.ts).
+      // Mirrors the daemon's ticker (kvd/src/ticker.ts).
       this.scheduleTick(life, ((isQuiet ? 2 : 1) * world.plan.tickMs) / this.drift, isQuiet);
     });
   }
@@ -494,7 +497,10 @@ export class Host implements Station {
     this.ended();
   }
 
-  /** Only a process that runs has verified its disk. While none runs the disk is as the last one left it. */
+  /**
+   * Only a running process has verified its disk. While the machine is down, the disk stays as the last process left
+   * it.
+   */
   private noteRepaired(): void {
     if (this.isUp && this.state !== null) this.loss.forgetIfRepaired(this.life, this.state.durableThrough);
   }

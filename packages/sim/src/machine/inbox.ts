@@ -1,6 +1,8 @@
-/** Delivers events to a process. While the process is paused they wait, as in a socket that nobody reads. */
+/**
+ * Delivers events to a process. While the process is paused they are buffered, as in a socket that is not being read.
+ */
 
-/** Events that are kept for a paused process, as many as a socket would hold. */
+/** The maximum number of events buffered for a paused process, about as many as a socket would hold. */
 const BACKLOG_MAX = 50_000;
 
 export class Inbox {
@@ -14,7 +16,7 @@ export class Inbox {
     else if (this.backlog.length < BACKLOG_MAX) this.backlog.push(event);
   }
 
-  /** Delivers what has waited. `isThere` becomes false when the process dies of one of the events. */
+  /** Delivers the buffered events. `isThere` returns false once one of them has killed the process. */
   resume(isThere: () => boolean): void {
     const { backlog } = this;
     this.isPaused = false;
@@ -25,7 +27,7 @@ export class Inbox {
     }
   }
 
-  /** The process ended. */
+  /** Called when the process has ended. */
   clear(): void {
     this.isPaused = false;
     this.backlog = [];

@@ -1,6 +1,6 @@
 /**
- * Finds the level that a frame between replicas asks of its reader. A program of a lower level cannot decode
- * the frame and closes the connection; here it does not get the frame.
+ * Determines the cluster version that a peer frame requires of its receiver. A real release with a lower version cannot
+ * decode the frame and closes the connection; in the simulator, it simply does not receive the frame.
  */
 import { type Configuration, levelOf, type Value } from '@kvd/paxos';
 import { OWNERS_LEVEL, PROMPT_LEVEL, TOKENS_LEVEL } from '@kvd/protocol';

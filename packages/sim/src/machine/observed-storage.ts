@@ -1,4 +1,4 @@
-/** Makes the stores of a process show the judges every write, load and applied slot. */
+/** Instruments a process's stores, so that the invariant checkers observe every write, load and applied slot. */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/store';
@@ -7,16 +7,16 @@ import { MARK } from '../run/journal.js';
 import type { VirtualDisk } from './disk.js';
 import type { Surroundings } from './surroundings.js';
 
-/** Where the judges look on. */
+/** The parts of the simulated world that receive the observations. */
 type Judged = Pick<Surroundings, 'journal' | 'votes' | 'states' | 'guard'>;
 
-/** What the judges need of the process. */
+/** What the invariant checkers need from the process. */
 export interface StorageOwner {
   readonly id: number;
   /** The slot through which its state is on disk. */
   durableThrough(): number;
   readonly disk: VirtualDisk;
-  /** The process begins (true) or ends (false) reading its log anew, which is asynchronous. */
+  /** Called when the process starts (true) or finishes (false) reloading its log, which is asynchronous. */
   reloading(isUnderWay: boolean): void;
 }
 
@@ -41,7 +41,7 @@ export function observeLog(log: LogStore, identity: Identity, owner: StorageOwne
       journal.say(id, () =>
         error === null ? `write ${marker} is on disk` : `a write failed: ${error.message}`,
       );
-      // The judges hear of it before the writer itself.
+      // Notify the checkers before the writer itself.
       if (error === null)
         world.guard(() => {
           if (owner.disk.memory.log?.isRefusing === true)
@@ -61,7 +61,7 @@ export function observeLog(log: LogStore, identity: Identity, owner: StorageOwne
   };
 }
 
-/** Describes a write in words. */
+/** Formats a write for the trace. */
 function describePersist({ promised, entries, chosenThrough, configurations, cutThrough }: Persist): string {
   const parts: string[] = [];
   if (promised) parts.push(`promise ${promised.counter}.${promised.replicaId}`);

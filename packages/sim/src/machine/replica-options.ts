@@ -1,14 +1,14 @@
-/** Makes the options of a replica from the plan. */
+/** Builds a replica's options from the plan. */
 import type { ReplicaOptions } from '@kvd/replica';
 import type { Surroundings } from './surroundings.js';
 
 /** Options that differ from machine to machine. */
 export interface MachineOptions {
   readonly address: string;
-  /** True when it joins a cluster that others founded. */
+  /** True if it joins an existing cluster instead of bootstrapping one. */
   readonly joins: boolean;
   readonly isWitness: boolean;
-  /** The level of the log that its program understands. */
+  /** The cluster version that its release supports. */
   readonly level: number;
   readonly mayFound: boolean;
   readonly newClusterId: string;
@@ -38,7 +38,7 @@ export function replicaOptions(
     snapshotSlots: plan.snapshotSlots,
     promiseEntries: plan.promiseEntries,
     digestSlots: plan.digestSlots,
-    // Most runs are short, and crashes should meet flushes.
+    // Most runs are short, so flush often enough for crashes to coincide with flushes.
     flushMs: plan.seed % 4 === 0 ? 1000 : 100,
   };
 }

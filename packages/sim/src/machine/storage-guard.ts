@@ -1,7 +1,7 @@
 /**
- * What the owner of a process does when the process cannot go on, as kvd's own StorageGuard does. Without
- * space it reopens and verifies the log, with growing pauses. After any other failure it ends the process,
- * which is started again. A replica that was removed ends for good.
+ * Handles the failures that prevent a simulated process from continuing, as kvd's own StorageGuard does. When the disk
+ * is full, it reopens and verifies the log, with exponential backoff. After any other failure it exits the process,
+ * which is then restarted. A removed replica exits permanently.
  */
 import type { Replica, ReplicaFailure } from '@kvd/replica';
 import { KvState, type OpenedDirectory, StoreError } from '@kvd/store';
@@ -9,17 +9,15 @@ import { KvState, type OpenedDirectory, StoreError } from '@kvd/store';
 const RECOVER_MIN_MS = 250;
 const RECOVER_MAX_MS = 10_000;
 
-/** The process, as its owner sees it. Nothing here is called once the process has ended. */
+/** The guard's view of the process. None of these methods is called after the process has ended. */
 export interface GuardedProcess {
   readonly opened: OpenedDirectory;
   replica(): Replica | null;
   after(delayMs: number, run: () => void): void;
   say(what: string): void;
-  /** Ends the process after the call that reports the failure. */
+  /** Exits the process once the call that reports the failure has returned. */
   exit(reason: string): void;
-  /**
-   * The replica is no longer a member. Returns false when the process dies before it has noted that on disk.
-   */
+  /** Called when the replica is no longer a member. Returns false if the process dies before recording that on disk. */
   removed(): boolean;
 }
 

@@ -1,4 +1,4 @@
-/** What a machine needs of the world around it. */
+/** The parts of the simulated world that a machine uses. */
 import type { ReplicaId } from '@kvd/paxos';
 import type { ReplicaOptions } from '@kvd/replica';
 import type { Rollbacks } from '../judges/rollbacks.js';
@@ -24,18 +24,18 @@ export interface Surroundings {
   readonly states: States;
   readonly rollbacks: Rollbacks;
   readonly founding: Founding;
-  /** The addresses that a joining replica may ask. */
+  /** The addresses that a joining replica may contact. */
   readonly contacts: NonNullable<ReplicaOptions['contacts']>;
   /** All machines, including this one. */
   readonly machines: readonly (Station & { readonly isUp: boolean })[];
-  /** Runs something. An exception ends the run as a violation. */
+  /** Runs a callback. An exception ends the run with a violation. */
   guard(run: () => void): void;
-  /** Asynchronous work has begun. It has to end before the next event. */
+  /** Signals that asynchronous work has started, which must finish before the next event. */
   settle(): void;
-  /** A replica began to lead. */
+  /** Called when a replica becomes leader. */
   onLeading(id: ReplicaId): void;
-  /** The process of a machine ended. */
+  /** Called when a machine's process has ended. */
   onDown(machine: Station): void;
-  /** A start was refused. Throws if it should not have been. */
+  /** Called when a process refuses to start. Throws if the refusal was not expected. */
   onRefused(machine: Station, error: unknown): void;
 }

@@ -1,6 +1,6 @@
 /**
- * Connects clients and watchers with the replicas, with real frames. Frames of a watcher stay in order. When
- * a process dies, the frames on their way to it are lost.
+ * Simulated connections from clients and watchers to replicas, carrying real wire frames. A watcher's frames stay in
+ * order. When a process dies, the frames in flight to it are lost.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -20,13 +20,13 @@ import { MARK } from '../run/journal.js';
 import type { Random } from '../run/random.js';
 
 /**
- * A slow client's unread bytes count this many times, so that a run needs no million events to fill its
+ * A slow client's unread bytes are multiplied by this factor, so that a run does not need a million events to fill its
  * buffer.
  */
 const SLOW_WEIGHT = 30_000;
 const SLOW_MS = 150;
 
-/** Ignores every frame. Its users replace the handlers that they need. An invalid frame is a bug. */
+/** A handler that ignores every frame; callers override the methods they need. An invalid frame is a bug. */
 const NOTHING: ClientFrameHandler = {
   onHello: () => undefined,
   onRequest: () => undefined,
@@ -40,22 +40,22 @@ const NOTHING: ClientFrameHandler = {
   onUnwatch: () => undefined,
 };
 
-/** Receives answers: a client of the workload, or the operator. */
+/** The receiver of responses: a workload client, or the operator. */
 export interface ClientEnd {
   readonly id: number;
-  /** Extra time until an answer arrives. */
+  /** The additional delay before a response arrives. */
   readonly slowMs: number;
   onFrame(frame: Uint8Array): void;
 }
 
-/** Ignores every frame of a replica, in the same way. */
+/** The corresponding handler that ignores every frame from a replica. */
 export const UNHEARD = {
   onWelcome: () => undefined,
   onResponse: () => undefined,
   onWatchMessage: () => undefined,
 };
 
-/** A connection of a watcher to a replica. After `close` the watcher hears nothing of it. */
+/** A watcher's connection to a replica. After `close`, the watcher receives no notification about it. */
 export interface WatchLink {
   send(frame: Uint8Array): void;
   close(): void;
@@ -77,7 +77,7 @@ export class Connections {
     private readonly token: TokenId,
   ) {}
 
-  /** Sends a request. Returns false when nobody listens there. */
+  /** Sends a request. Returns false if the replica is not listening. */
   request(client: ClientEnd, to: ReplicaId, frame: Uint8Array, token = this.token): boolean {
     const { world } = this;
     const host = this.listening(to);
@@ -110,8 +110,8 @@ export class Connections {
   }
 
   /**
-   * Opens the connection of a watcher. Returns null when nobody listens there. A `slow` watcher does not read as fast
-   * as it is told. `lost` is called when the replica is gone.
+   * Opens a watcher's connection. Returns null if the replica is not listening. A `slow` watcher reads more slowly than
+   * events are sent. `lost` is called when the replica goes down.
    */
   watch(
     id: number,
@@ -129,7 +129,7 @@ export class Connections {
     const open: OpenLink = { hostId: to, lost };
     this.watching.add(open);
     const arrivesMs = { up: 0, down: 0 };
-    /** Runs `run` after everything that was sent the same way before. */
+    /** Runs `run` after everything sent earlier in the same direction. */
     const inOrder = (way: 'up' | 'down', delayMs: number, run: () => void): void => {
       arrivesMs[way] = Math.max(arrivesMs[way], clock.nowMs + delayMs);
       clock.at(arrivesMs[way], run);
@@ -178,7 +178,7 @@ export class Connections {
     };
   }
 
-  /** A process died. The watchers that are connected to it notice. */
+  /** Called when a process dies. Notifies the watchers that are connected to it. */
   onDown(host: { readonly id: ReplicaId }): void {
     for (const open of this.watching) {
       if (open.hostId !== host.id) continue;

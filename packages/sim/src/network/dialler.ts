@@ -1,6 +1,6 @@
 /**
- * Keeps the peers that a process dials, and where each may be. A process can only send to peers that it dials. As in
- * kvd, a peer is where a replica with its number answers.
+ * Tracks the peers that a process dials, and the candidate addresses of each. A process can send only to peers that it
+ * dials. As in kvd, a peer's address is the one at which a replica with its id responds.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import type { PeerPlaces } from '@kvd/replica';

@@ -1,10 +1,10 @@
 /**
- * The virtual network between replicas: connections that open and break, and frames of real bytes that are
- * delayed, lost, duplicated and reordered. It knows machines by number and never looks into a frame. As in
- * kvd, a replica dials the peers that it wants to send to, and hears of those that dial it.
+ * The simulated network between replicas: connections that open and break, and frames of real bytes that are delayed,
+ * lost, duplicated and reordered. It identifies machines by number and never inspects a frame. As in kvd, a replica
+ * dials the peers that it wants to send to, and is notified of the peers that dial it.
  *
- * Real connections keep frames in order and lose none while they last. This network is worse on purpose.
- * Urgent frames have an order of their own, as if they took another connection.
+ * Real connections keep frames in order and lose none while they are open. This network is deliberately worse. Urgent
+ * frames are ordered separately, as if they used another connection.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { AHEAD_LEVEL } from '@kvd/protocol';
@@ -14,23 +14,23 @@ import { type Journal, MARK } from '../run/journal.js';
 import type { Weather } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
-/** A silent connection is given up after this time. */
+/** The timeout after which a silent connection is dropped. */
 const SILENCE_MS = 1500;
 const CONNECT_MS = 20;
 const RESET_MS = 3;
-/** Where frames can outlast their connection, this share of them takes up to `LATE_MS` longer. */
+/** If frames can outlast their connection, this fraction of them is delayed by up to `LATE_MS` more. */
 const LATE = 0.02;
 const LATE_MS = 1500;
-/** Bytes under way on one connection. Above this limit, sending is refused. */
+/** The maximum number of bytes in flight on one connection. Above this limit, sends are rejected (backpressure). */
 const QUEUE_BYTES_MAX = 4 * 1024 * 1024;
-/** A frame longer than this does not arrive at once: the replica can see that it is arriving. */
+/** A frame longer than this does not arrive all at once, so the receiver can tell that it is in transit. */
 const LONG_BYTES = 1024;
 
 interface End {
   readonly station: Station;
   /** True when the process at this end believes that the connection is open. */
   open: boolean;
-  /** The replica at the other end, as far as the process here knows. */
+  /** The replica at the other end, as known to the process at this end. */
   peer: Identity | null;
   outbox: Uint8Array[];
   lastArrivalMs: number;
@@ -42,7 +42,7 @@ interface End {
 interface Link {
   readonly ends: readonly [End, End];
   up: boolean;
-  /** Number of the current connection. Frames and news of earlier ones are ignored. */
+  /** The number of the current connection. Frames and notifications from earlier connections are ignored. */
   epoch: number;
   connecting: boolean;
 }
@@ -52,9 +52,9 @@ export class Network {
   private readonly links: Link[] = [];
   private readonly byPair = new Map<number, Link>();
   private readonly up = new Set<Station>();
-  /** Directed pairs between which nothing passes, with the number of faults that block each. */
+  /** The blocked directed pairs of machines, each with the number of faults that block it. */
   private readonly blocks = new Map<number, number>();
-  /** The machines that have something in the outbox of a link. */
+  /** The links with a non-empty outbox, each with the sending machine. */
   private readonly full: [Link, Station][] = [];
 
   constructor(
@@ -63,10 +63,10 @@ export class Network {
     private readonly clock: VirtualClock,
     private readonly random: Random,
     private readonly journal: Journal,
-    /** Frames that are sent in one turn leave together. */
+    /** If true, frames sent in the same event loop turn are transmitted together. */
     private readonly coalesce: boolean,
     /**
-     * Frames arrive although their connection has ended, as long as the process that they are for still runs.
+     * If true, frames arrive even after their connection has ended, as long as the receiving process is still running.
      */
     private readonly outlasts: boolean,
   ) {
@@ -84,7 +84,10 @@ export class Network {
     this.stations.push(station);
   }
 
-  /** Is a long frame on its way from one machine to the other? Then urgent ones may be sent ahead of it. */
+  /**
+   * True if a long frame is in flight from one machine to the other, in which case urgent frames may be sent ahead of
+   * it.
+   */
   isLate(from: Station, to: Station): boolean {
     if (Math.min(from.level, to.level) < AHEAD_LEVEL) return false;
     const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ station }) => station === from);
@@ -106,7 +109,7 @@ export class Network {
     return true;
   }
 
-  /** The replicas from which a long frame is on its way to this machine. */
+  /** The replicas from which a long frame is in flight to this machine. */
   arriving(station: Station): ReplicaId[] {
     const others = this.linksOf(station).map((link) => endsOf(link, station)[1]);
     return others.filter(({ bytesUnderWay }) => bytesUnderWay > LONG_BYTES).map((other) => other.station.id);
@@ -130,12 +133,12 @@ export class Network {
     for (const link of this.linksOf(station)) this.connect(link);
   }
 
-  /** The process is gone, and its connections are reset. */
+  /** Called when a process has ended. Resets its connections. */
   stationDown(station: Station): void {
     this.up.delete(station);
     for (const link of this.linksOf(station)) {
       const [own, other] = endsOf(link, station);
-      // The dead side hears nothing of it.
+      // The dead process is not notified.
       own.open = false;
       own.peer = null;
       dropFrames(own);
@@ -143,7 +146,7 @@ export class Network {
     }
   }
 
-  /** The peers that this machine dials have changed. */
+  /** Called when the set of peers that this machine dials has changed. */
   redial(station: Station): void {
     for (const link of this.linksOf(station)) {
       if (!link.up) {
@@ -184,7 +187,7 @@ export class Network {
     return this.blocks.has(pair(from, to));
   }
 
-  /** `order`: the frames after which this one arrives. */
+  /** `order` selects the sequence of frames, normal or urgent, behind which this frame arrives. */
   private transmit(
     link: Link,
     sender: Station,
@@ -258,7 +261,7 @@ export class Network {
     });
   }
 
-  /** Tells a process when the other side begins or ceases to dial it. */
+  /** Notifies a process when the other side starts or stops dialing it. */
   private noticeDialler(end: End, other: Station): void {
     const { peer, station } = end;
     const wants = other.dials(station);
@@ -271,7 +274,7 @@ export class Network {
     }
   }
 
-  /** Ends the connection. Frames under way are lost, and each side hears of it after `afterMs`. */
+  /** Ends the connection. Frames in flight are lost, and each side is notified after `afterMs`. */
   private breakLink(link: Link, afterMs: number): void {
     if (!link.up) return;
     link.up = false;
@@ -301,7 +304,7 @@ export class Network {
   }
 }
 
-/** The end of this machine, and the other one. */
+/** Returns this machine's end of the link, then the other end. */
 function endsOf({ ends: [a, b] }: Link, station: Station): [End, End] {
   return a.station === station ? [a, b] : [b, a];
 }
@@ -310,7 +313,7 @@ function newEnd(station: Station): End {
   return { station, open: false, peer: null, outbox: [], lastArrivalMs: 0, lastAheadMs: 0, bytesUnderWay: 0 };
 }
 
-/** What this end has sent is lost. Nothing more of it arrives, whether or not its process notices. */
+/** Drops the frames that this end has sent. No more of them arrive, whether or not its process notices. */
 function dropFrames(end: End): void {
   end.outbox = [];
   end.bytesUnderWay = 0;

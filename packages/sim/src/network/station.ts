@@ -1,30 +1,32 @@
-/** What the network needs to know of a machine. */
+/** A machine, as the simulated network sees it. */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 
 export interface Station {
-  /** Unique among all machines, twins included. */
+  /** Unique among all machines, including duplicate incarnations. */
   readonly number: number;
   readonly id: ReplicaId;
   readonly identity: Identity | null;
-  /** Number of the process that runs there. */
+  /** The number of the process currently running on the machine. */
   readonly life: number;
   readonly address: string;
   /**
-   * What its process says in the handshake: the cluster, or '' before it knows one, and the level of its
-   * program.
+   * What its process announces in the handshake: the cluster id ('' if it has none yet), and the cluster version that
+   * its release supports.
    */
   readonly clusterId: string;
   readonly level: number;
-  /** True when its process dials the other machine at its address. It can only send to those. */
+  /**
+   * True if its process dials the other machine at that machine's address. It can send only to machines that it dials.
+   */
   dials(other: Station): boolean;
   /**
-   * Hands an event to the process, now or when its pause ends. If the process dies before, the event is
+   * Delivers an event to the process, immediately or when its pause ends. If the process dies first, the event is
    * dropped.
    */
   deliver(run: () => void): void;
   onFrame(from: Identity, bytes: Uint8Array): void;
   onConnected(from: Identity, address: string): void;
   onDisconnected(from: Identity): void;
-  /** True when the handshake lets the two talk to each other. */
+  /** True if the handshake allows the two machines to communicate. */
   accepts(other: Station): boolean;
 }

@@ -1,8 +1,11 @@
-/** What faults are made of, for random plans and scenarios alike: draws that know the cluster, and common faults. */
+/**
+ * Building blocks for the faults of random plans and scenarios: cluster-aware random draws, and constructors for common
+ * faults.
+ */
 import { Random, times } from '../run/random.js';
 import type { Fault, Fuse, MemberAsk, Shape, Target, WritesAtCrash } from './plan.js';
 
-/** Random numbers for the faults of one plan. */
+/** The random number generator for one plan's faults. */
 export class Dice extends Random {
   constructor(
     seed: number,
@@ -12,7 +15,7 @@ export class Dice extends Random {
     super(seed, stream);
   }
 
-  /** The numbers of the founders. */
+  /** The ids of the founding members. */
   get ids(): number[] {
     return times(this.plan.replicas, (i) => i + 1);
   }
@@ -26,12 +29,12 @@ export class Dice extends Random {
     return this.integer(1, this.plan.replicas);
   }
 
-  /** The leader, or any founder. */
+  /** The leader, or a random founding member. */
   anybody(): Target {
     return this.chance(0.5) ? 'leader' : this.founder();
   }
 
-  /** A time of `low` to `high` election timeouts, in ms. That is where interesting things happen. */
+  /** A duration of `low` to `high` election timeouts, in ms: the time scale on which interesting things happen. */
   elections(low: number, high: number): number {
     return this.plan.electionTimeoutMs * this.between(low, high);
   }
@@ -48,7 +51,7 @@ export class Dice extends Random {
     return this.pick(['lost', 'some', 'all']);
   }
 
-  /** As writes(), but something is lost. */
+  /** Like writes(), but never `all`. */
   loss(): 'lost' | 'some' {
     return this.pick(['lost', 'some']);
   }
@@ -72,7 +75,10 @@ export function wipe(replica: Target, downMs: number, atMs: number): Fault {
   return { kind: 'wipe', replica, downMs, atMs };
 }
 
-/** Cuts a replica off from all others, in both directions. Unless that is `noticed`, its connections stay silent. */
+/**
+ * Partitions a replica from all others, in both directions. If `noticed` is false, its connections go silent instead of
+ * breaking.
+ */
 export function cutOff(replica: Target, forMs: number, atMs: number, noticed = true): Fault {
   return { kind: 'partition', side: [replica], oneWay: false, noticed, forMs, atMs };
 }

@@ -1,14 +1,14 @@
 /**
- * Draws the faults of a random plan, and weathers. Faults come in episodes: two faults at once find more than two that
- * are an hour apart.
+ * Generates the faults and the network conditions of a random plan. Faults are grouped into episodes, because two
+ * simultaneous faults find more bugs than two that are an hour apart.
  */
 import { type Random, times } from '../run/random.js';
 import { crash, cutOff, type Dice, inOrder } from './dice.js';
 import type { Fault, FaultAction, Target, Weather } from './plan.js';
 
 /**
- * Each kind appears as often as it is to be drawn. The other kinds occur in scenarios only, or concern the members
- * (generate-members.ts).
+ * A weighted list: each kind appears in proportion to its probability. The other kinds occur only in scenarios, or
+ * concern membership (generate-members.ts).
  */
 const FAULT_KINDS = [
   'crash',
@@ -110,7 +110,7 @@ function drawFault(dice: Dice, kind: (typeof FAULT_KINDS)[number]): FaultAction 
     case 'kill-role':
       return { kind, replica, downMs: drawDownMs(), role: dice.role() };
     case 'campaign':
-      // Without this draw, seeds would stand for other plans.
+      // Without this draw, existing seeds would produce different plans.
       drawDownMs();
       return { kind, replica };
     default:
@@ -153,12 +153,12 @@ function drawFault(dice: Dice, kind: (typeof FAULT_KINDS)[number]): FaultAction 
 }
 
 /**
- * Draws faults that belong together, beginning at `atMs`: a situation that a rule of the protocol is made for, with its
- * timing. Single random faults produce it too seldom.
+ * Generates a group of related faults, starting at `atMs`. They create, with the right timing, a situation that a
+ * protocol rule exists to handle and that independent random faults produce too rarely.
  */
 export type Recipe = (dice: Dice, atMs: number) => Fault[];
 
-/** A leader is paused and wakes up cut off, still believing that it leads. (S7) */
+/** A leader is paused and resumes while partitioned, still considering itself the leader. (S7) */
 export const sleepingLeader: Recipe = (dice, atMs) => {
   const forMs = dice.elections(1.5, 4);
   return [
@@ -168,8 +168,8 @@ export const sleepingLeader: Recipe = (dice, atMs) => {
 };
 
 /**
- * A leader that is cut off goes on proposing, but only it accepts. Its successor dies while few replicas know what
- * it proposed. (S3)
+ * A partitioned leader keeps proposing, but only it accepts the proposals. Its successor dies while few replicas have
+ * its proposals. (S3)
  */
 const twoLeaders: Recipe = (dice, atMs) => {
   const forMs = dice.elections(1.5, 3.5);
@@ -192,7 +192,7 @@ export const halfTold: Recipe = (dice, atMs) => {
   return [dies(0), dies(dice.elections(1.2, 3))];
 };
 
-/** Replicas restart faster than anybody notices, again and again. */
+/** Replicas restart repeatedly, too quickly for their peers to notice. */
 export const hiccups: Recipe = (dice, atMs) =>
   times(dice.integer(2, 5), (i) => ({
     kind: 'crash',

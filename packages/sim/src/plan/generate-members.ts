@@ -1,6 +1,6 @@
 /**
- * Draws the membership part of a plan: spare machines, the changes that the operator asks for, and additional
- * lost disks. Two seeds of five have one. It uses a random stream of its own.
+ * Generates the membership part of a plan: spare machines, the changes that the operator requests, and additional disk
+ * losses. Two in five seeds have such a part. It uses its own random stream.
  */
 import { type Random, times } from '../run/random.js';
 import { inOrder } from './dice.js';
@@ -9,8 +9,8 @@ import type { Fault, FaultAction, MemberAsk, Plan, Target } from './plan.js';
 const SHARE = 0.4;
 const REPLICAS_MAX = 9;
 /**
- * Each change appears as often as it is to be drawn. `readmit` matters only where the leader does not readmit
- * by itself.
+ * A weighted list: each change appears in proportion to its probability. `readmit` matters only if the leader does not
+ * readmit replicas automatically.
  */
 const ASKS: readonly MemberAsk['type'][] = [
   'add',
@@ -48,7 +48,7 @@ export function withMembers(random: Random, drawn: Plan): Plan {
 function withMachines(random: Random, drawn: Plan): Plan {
   const { replicas } = drawn;
   const spares = Math.min(REPLICAS_MAX - replicas, replicas <= 3 ? random.pick([1, 2, 2, 3]) : 1);
-  // At most as many witnesses as are no quorum by themselves.
+  // The witnesses alone must not form a quorum.
   const witnessesMax = Math.floor((replicas - 1) / 2);
   const witnesses =
     witnessesMax > 0 && random.chance(0.3) ? times(random.integer(1, witnessesMax), (i) => replicas - i) : [];
@@ -65,7 +65,7 @@ function withMachines(random: Random, drawn: Plan): Plan {
   };
 }
 
-/** Draws changes alone, in quick succession, and close to other faults. */
+/** Generates an episode of changes: in isolation, in quick succession, or close to other faults. */
 function drawEpisode(random: Random, plan: Plan): Fault[] {
   const { electionTimeoutMs, calmMs, faults } = plan;
   const beginMs =

@@ -1,9 +1,9 @@
-/** Draws what the clients do. Most of it happens while faults strike. */
+/** Generates the client operations of a plan. Most of them are timed to overlap with faults. */
 import { type Random, times } from '../run/random.js';
 import { inOrder } from './dice.js';
 import type { Fault, Operation, OperationKind, Shape } from './plan.js';
 
-/** A list that has each kind as often as it is to be drawn. */
+/** Builds a weighted list, in which each kind appears as many times as its weight. */
 function weighted(weights: Partial<Record<OperationKind, number>>): OperationKind[] {
   return Object.entries(weights).flatMap(([kind, weight]) => Array(weight).fill(kind));
 }
@@ -27,7 +27,7 @@ const DATA_KINDS = weighted({
 const PER_AMOUNT = 8;
 const TTL_MS_MIN = 150;
 
-/** `amount` says how many operations use the data model. Absent: drawn. */
+/** `amount` scales the number of operations that use the data model. Default: chosen at random. */
 export function drawOperations(
   random: Random,
   shape: Shape,
@@ -75,7 +75,7 @@ function drawData(
         ? random.pick(faults).atMs + random.between(-1, 3) * electionTimeoutMs
         : random.between(0, calmMs);
     return {
-      // A holder keeps its lock for a while, and all leases must have ended before the run does.
+      // A holder keeps its lock for a while, and all leases must have expired before the run ends.
       atMs: Math.min(Math.max(0, atMs), calmMs * (kind === 'hold' ? 0.8 : 1)),
       client: random.integer(0, clients.length - 1),
       kind,
@@ -93,7 +93,9 @@ function drawData(
   ];
 }
 
-/** Draws `count` long-running clients that begin while faults strike. With tenants, the plan must be `guarded`. */
+/**
+ * Generates `count` long-running clients that start during the fault phase. With tenants, the plan must be `guarded`.
+ */
 export function drawWriters(
   kind: 'tenant' | 'odd-writer',
   random: Random,

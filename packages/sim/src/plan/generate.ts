@@ -1,7 +1,6 @@
 /**
- * Draws a plan from a seed: the size of the cluster, its timing and weather, the kinds of faults and how
- * often they come, and what the clients do. Each seed draws its own mixture, so faults come alone and
- * together.
+ * Generates a plan from a seed: the cluster's size, timing and network conditions, the kinds and frequency of faults,
+ * and the client operations. Each seed draws its own mix, so faults occur both alone and in combination.
  */
 import { Random, times } from '../run/random.js';
 import { Dice, inOrder } from './dice.js';
@@ -10,12 +9,10 @@ import { withMembers } from './generate-members.js';
 import { drawOperations, drawWriters } from './generate-operations.js';
 import type { Fault, Plan, Shape } from './plan.js';
 
-/** With the time of grace after it, every run lasts at least thirty virtual seconds (World). */
+/** Together with the grace period that follows, this makes every run last at least thirty virtual seconds (World). */
 const CALM_MS = 24_000;
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5, 4, 2, 3, 5, 4, 1, 7, 6, 3, 9, 3, 8, 3, 3];
-/**
- * One run in this many is in slow motion: cluster time passes by hours, so sessions and idempotency keys expire.
- */
+/** One in this many runs is in slow motion: hours of cluster time pass, so sessions and idempotency keys expire. */
 const SLOW_MOTION = 24;
 export const SLOWNESS = [60, 240] as const;
 /** One run in this many has tokens with quotas. */
@@ -23,7 +20,7 @@ const WITH_TENANTS = 5;
 /** One run in this many has malformed values under reserved keys. */
 const WITH_ODD_WRITERS = 9;
 
-/** With `replicas` null, the seed decides. */
+/** If `replicas` is null, the seed determines the cluster size. */
 export function randomPlan(seed: number, replicas: number | null): Plan {
   const random = new Random(seed, 'plan');
   const shape = drawShape(random, replicas ?? random.pick(SIZES), new Random(seed, 'limits'));
@@ -47,7 +44,7 @@ function withOddWriters(plan: Plan): Plan {
   return { ...plan, operations: inOrder([...plan.operations, ...writers]) };
 }
 
-/** In some runs, tokens with quotas write beside the other clients. */
+/** In some runs, tokens with quotas write alongside the other clients. */
 function withTenants(plan: Plan): Plan {
   if (plan.seed % WITH_TENANTS !== 0) return plan;
   const random = new Random(plan.seed, 'tenants');
@@ -56,8 +53,8 @@ function withTenants(plan: Plan): Plan {
 }
 
 /**
- * `limits` is a separate random stream for options that were added later, so that older parts of a seed's
- * plan stay the same.
+ * `limits` is a separate random stream for some options, so that drawing them does not change the rest of a seed's
+ * plan.
  */
 export function drawShape(random: Random, replicas: number, limits: Random): Shape {
   const tickMs = random.pick([20, 30, 50, 50]);
@@ -97,9 +94,9 @@ export function drawShape(random: Random, replicas: number, limits: Random): Sha
       slowMs: random.chance(0.1) ? random.between(30, 150) : 0,
       loyalty: random.pick([0.2, 0.9]),
     })),
-    // These limits are much lower than the product's, because runs are short and values small. But a change of the
-    // members fills alpha slots, and a candidate that needs many more round trips than an election lasts is never
-    // elected.
+    // These limits are much lower than in production, because runs are short and values are small. However, a
+    // membership change fills alpha slots, and a candidate that needs many more round trips than fit into an election
+    // is never elected.
     promiseEntries: Math.max(limits.pick([1024, 1024, 1024, 1, 2, 3, 8]), Math.ceil(alpha / 8)),
     digestSlots: limits.pick([1024, 64, 16, 4, 1]),
     lateFrames: limits.chance(0.25),

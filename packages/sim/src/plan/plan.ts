@@ -1,46 +1,46 @@
 /**
- * What a seed decides, as plain data: the cluster, its weather, the faults and the operations. Faults and
- * operations are lists that can be shortened, so a failing run can be shrunk and replayed. Nothing here runs
- * anything.
+ * The plan of a run: everything that a seed determines, as plain data. It describes the cluster, the network
+ * conditions, the faults and the operations. Faults and operations are lists that can be shortened, so a failing run
+ * can be shrunk and replayed. This file executes nothing.
  */
 import type { PaxosRole } from '@kvd/replica';
 
-/** The number of a replica, or the replica that leads when the fault strikes. */
+/** A replica id, or whichever replica is the leader when the fault is injected. */
 export type Target = number | 'leader';
 
-/** Delays a crash until its victim has sent or written `count` times. */
+/** Delays a crash until its target has sent or written `count` times. */
 export interface Fuse {
   readonly what: 'send' | 'write';
   readonly count: number;
 }
 
-/** What becomes of the writes under way when a process dies: none, some or all of them reach the disk. */
+/** What happens to the writes in flight when a process dies: none, some or all of them reach the disk. */
 export type WritesAtCrash = 'lost' | 'some' | 'all';
 
 /** The parts of a directory that can be damaged. */
 export type DamagedPart = 'log' | 'state' | 'side' | 'identity';
 
 export type FaultAction =
-  /** The process dies. None, some or all of its unfinished writes reach the disk; nobody hears of them. */
+  /** The process dies. None, some or all of its unfinished writes reach the disk; none is acknowledged. */
   | {
       readonly kind: 'crash';
       readonly replica: Target;
       readonly downMs: number;
       readonly writes: WritesAtCrash;
-      /** The side file falls back to an older version, as at a power cut. */
+      /** The side file reverts to an older version, as in a power failure. */
       readonly sideLags: boolean;
       readonly fuse: Fuse | null;
     }
-  /** A power cut: all processes die at once. */
+  /** A power failure: all processes die at once. */
   | { readonly kind: 'crash-all'; readonly downMs: number; readonly writes: 'lost' | 'some' }
-  /** SIGTERM, then a start. */
+  /** SIGTERM, then a restart. */
   | { readonly kind: 'stop'; readonly replica: Target; readonly downMs: number }
-  /** Nothing passes between `side` and the rest. With `oneWay`, only what `side` sends is lost. */
+  /** A network partition between `side` and the rest. With `oneWay`, only what `side` sends is lost. */
   | {
       readonly kind: 'partition';
       readonly side: readonly Target[];
       readonly oneWay: boolean;
-      /** True: the processes find their connections dead. False: the connections stay silent. */
+      /** If true, the processes detect that their connections are dead. If false, the connections just go silent. */
       readonly noticed: boolean;
       readonly forMs: number;
     }
@@ -62,7 +62,8 @@ export type FaultAction =
       readonly forMs: number;
     }
   /**
-   * Flips a bit on the disk of a dead process, which its next start meets. With `live` the process runs on.
+   * Kills the process and flips a bit on its disk, which the next start encounters. With `live`, the process keeps
+   * running.
    */
   | {
       readonly kind: 'flip-bit';
@@ -80,7 +81,7 @@ export type FaultAction =
       readonly downMs: number;
     }
   /**
-   * The directory becomes what it was `ageMs` before, as when an old backup is put back. Only in scenarios
+   * Reverts the directory to its contents of `ageMs` earlier, as when an old backup is restored. Only in scenarios
    * (TESTING.md).
    */
   | {
@@ -89,9 +90,9 @@ export type FaultAction =
       readonly ageMs: number;
       readonly downMs: number;
     }
-  /** The state becomes different from those of the other replicas. Only in scenarios. */
+  /** The state diverges from that of the other replicas. Only in scenarios. */
   | { readonly kind: 'diverge'; readonly replica: Target }
-  /** Two machines start with each other's directory, until that is put right. */
+  /** Two machines start with each other's directory, until the directories are swapped back. */
   | { readonly kind: 'swap-disks'; readonly replica: number; readonly other: number; readonly forMs: number }
   | { readonly kind: 'wipe'; readonly replica: Target; readonly downMs: number }
   /** SIGSTOP, then SIGCONT. */
@@ -103,24 +104,24 @@ export type FaultAction =
       readonly role: PaxosRole;
       readonly downMs: number;
     }
-  /** The replica starts an election at once, without a probe. */
+  /** The replica campaigns immediately, without a probe (Raft: pre-vote). */
   | { readonly kind: 'campaign'; readonly replica: Target }
   | { readonly kind: 'storm'; readonly weather: Weather; readonly forMs: number }
-  /** The operator asks for a change of the members. */
+  /** The operator requests a membership change. */
   | { readonly kind: 'members'; readonly ask: MemberAsk }
-  /** A spare machine is started, so that it can join when it is asked to. */
+  /** A spare machine is started, so that it can join on request. */
   | { readonly kind: 'join'; readonly replica: number }
   /** A replica that was removed and has stopped is started again, with its old directory. */
   | { readonly kind: 'return'; readonly replica: number }
   /**
-   * All machines stop, and each comes back at the address of another one. Some are told who is where, and some only
-   * where anybody may be. Only in scenarios.
+   * All machines stop, and each restarts at another one's address. Some are given the new address of each replica,
+   * others only the list of possible addresses. Only in scenarios.
    */
   | { readonly kind: 'move'; readonly downMs: number }
   /**
-   * For a while, a second process has the replica's number. With `empty` it has a new directory. With `old`
-   * it gets the replica's own directory, `afterMs` after the replica itself was given an empty disk. Only in
-   * scenarios.
+   * A duplicate incarnation: for a while, a second process has the same replica id. With `empty`, it has a new
+   * directory. With `old`, it gets the replica's own directory, `afterMs` after the replica itself was given an empty
+   * disk. Only in scenarios.
    */
   | {
       readonly kind: 'twin';
@@ -131,8 +132,8 @@ export type FaultAction =
     };
 
 /**
- * What the operator is to ask for. If it makes no sense for `replica` at that moment, another replica is
- * chosen.
+ * A membership change for the operator to request. If it makes no sense for `replica` at that moment, another replica
+ * is chosen.
  */
 export type MemberAsk =
   | { readonly type: 'add'; readonly replica: number; readonly promote: boolean }
@@ -153,23 +154,29 @@ export interface Weather {
 }
 
 export interface ClientPlan {
-  /** True: mutations are numbered in a session and applied exactly once. False: they have no number. */
+  /**
+   * If true, mutations have sequence numbers in a session and are applied exactly once. If false, they are not
+   * numbered.
+   */
   readonly session: boolean;
-  /** Operations under way at once. */
+  /** The maximum number of operations in flight. */
   readonly concurrency: number;
   readonly attemptMs: number;
   readonly deadlineMs: number;
-  /** Mean time between an answer that is no use and the next attempt. */
+  /** The mean delay between an unusable response and the next attempt. */
   readonly backoffMs: number;
-  /** Probability that a request is sent to a second replica at once, where that is safe. */
+  /** The probability of a hedged request: one that is also sent to a second replica immediately, where that is safe. */
   readonly hedging: number;
-  /** Extra time that an answer takes to arrive. */
+  /** The additional delay before a response arrives. */
   readonly slowMs: number;
   /** Probability that the next attempt goes to the same replica. */
   readonly loyalty: number;
 }
 
-/** What clients do (workload/perform.ts). With `watch`, a watcher is there from then on. `rights`: the life of a token. */
+/**
+ * The kinds of client operation (workload/perform.ts). `watch` starts a watcher that stays for the rest of the run.
+ * `rights` runs through the lifecycle of a token.
+ */
 export type OperationKind =
   | 'put'
   | 'get'
@@ -196,7 +203,7 @@ export type OperationKind =
   | 'tenant';
 
 export interface Operation {
-  /** The operation does not begin before. */
+  /** The earliest time at which the operation starts. */
   readonly atMs: number;
   readonly client: number;
   readonly kind: OperationKind;
@@ -205,7 +212,7 @@ export interface Operation {
   /** Number of keys in a range. */
   readonly span: number;
   readonly valueBytes: number;
-  /** Seed of what is drawn when the operation is performed. */
+  /** The seed for the random choices made when the operation is performed. */
   readonly dice?: number;
   /** Time to live of a lease. */
   readonly ttlMs?: number;
@@ -214,18 +221,21 @@ export interface Operation {
 export interface Plan {
   readonly seed: number;
   readonly scenario: string;
-  /** Number of founders. They are replicas 1 to N. */
+  /** The number of founding members. They are replicas 1 to N. */
   readonly replicas: number;
-  /** Number of further machines, which may join. Their ids follow those of the founders. */
+  /** The number of spare machines, which may join. Their ids follow those of the founding members. */
   readonly spares: number;
   /** Ids of founders and spares that are witnesses. */
   readonly witnesses: readonly number[];
-  /** The accept quorum of the founding. 0 is a majority. */
+  /** The accept quorum of the founding configuration. 0 means a majority. */
   readonly acceptQuorum: number;
   readonly readmit: 'auto' | 'manual';
-  /** Until when each founder runs the release that knows no levels. Absent: none does. */
+  /**
+   * For each founding member, the time until which it runs the release that predates cluster versions. If absent, none
+   * does.
+   */
   readonly upgradedMs?: readonly number[];
-  /** True: rights may be on, so everybody shows the token of an admin. Absent: false. */
+  /** If true, authentication may be enabled, so all clients present an admin token. Default: false. */
   readonly guarded?: boolean;
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
@@ -240,21 +250,22 @@ export interface Plan {
   readonly digestSlots: number;
   /** True when frames can arrive after their connection has ended. */
   readonly lateFrames: boolean;
-  /** True when writes of the log and of the state can overtake each other. */
+  /** True if log writes and state writes can be reordered relative to each other. */
   readonly twoQueues: boolean;
-  /** How fast each replica's clock ticks; 1 is right. */
+  /** The rate of each replica's clock, where 1 is accurate. */
   readonly drift: readonly number[];
   readonly weather: Weather;
   /** Mean time of a synced write, and of a read. */
   readonly syncMs: number;
   readonly readMs: number;
   readonly keys: number;
-  /** From here on nothing fails. */
+  /** The start of the calm phase, in which no faults occur. */
   readonly calmMs: number;
-  /** Time after `calmMs` at which every replica is asked for a write and a read. */
+  /** The time after `calmMs` at which a write and a read are sent to every replica. */
   readonly graceMs: number;
   /**
-   * By then every client has its answers and every replica has caught up. A run ends earlier when they have.
+   * The deadline by which every client must have its responses and every replica must have caught up. The run ends
+   * earlier if they have.
    */
   readonly endMs: number;
   readonly clients: readonly ClientPlan[];

@@ -1,6 +1,6 @@
 /**
- * What queues do by themselves, as JOBS.md has it. Looks at all keys each time, so there is nothing to keep up to date,
- * and nothing to forget.
+ * The reference model of the automatic behavior of job queues, as specified in JOBS.md. It scans all keys every time,
+ * so it has no index that could become stale.
  */
 import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import { type PlainEntry, type PlainEvent, recordIn, type Versions, whole } from './versions.js';
@@ -9,13 +9,13 @@ import { digits, putEntry } from './plain-txn.js';
 export interface PlainMoment {
   readonly clusterMs: number;
   readonly wallMs: number;
-  /** The level of the slot. */
+  /** The cluster version of the slot. */
   readonly level: number;
 }
 
 const QUEUES = { from: 'kvd/queue/', to: 'kvd/queue0' };
 
-/** The keys as the events leave them. */
+/** A view of the keys with the events applied. */
 export class PlainQueues {
   private readonly changed: Map<string, PlainEntry | null>;
 
@@ -36,8 +36,8 @@ export class PlainQueues {
   }
 
   /**
-   * `due`: queues to look at in any case. Then what time has brought counts, too. `added`: the keys of new jobs, each with
-   * the key under which the job waits.
+   * `due` lists the queues to process even if unchanged; their due timers are processed too. `added` maps the key of
+   * each new job to the key under which the job waits.
    */
   settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly PlainEvent[] {
     const changed = [...this.changed];

@@ -1,6 +1,6 @@
 /**
- * The reference's quotas, as SECURITY.md ("Teams") describes them. The product keeps running sums. This model only
- * remembers which token is charged for each key, and adds up the keys whenever it is asked, so no sum can drift.
+ * The reference model of quotas, as described in SECURITY.md ("Teams"). The production code keeps running totals. This
+ * model only records which token is charged for each key, and sums the keys on every query, so no total can drift.
  */
 import { type Asker, type KeyRange, STRICT_QUEUES_LEVEL, type TxnOperation, type Used } from '@kvd/protocol';
 import type { PlainEntry, PlainEvent, Versions } from './versions.js';
@@ -24,7 +24,7 @@ export class PlainQuotas {
     return this.charges.get(key);
   }
 
-  /** Charges the keys that a command writes to its token. With `writer` null, nobody is charged for them. */
+  /** Charges the keys that a command writes to its token. If `writer` is null, no token is charged. */
   charge(events: readonly PlainEvent[], writer: Asker | null): void {
     for (const { key, after } of events) if (after !== null) this.setCharge(key, chargeFor(writer, key));
   }
@@ -50,8 +50,8 @@ export class PlainQuotas {
   }
 
   /**
-   * True if the events add to the token's usage and leave it above its quota. `chargeOf`: who is charged for each key that
-   * they write.
+   * True if the events increase the token's usage and leave it above its quota. `chargeOf` returns the charge for each
+   * key that they write.
    */
   exceeds(
     writer: Asker,

@@ -1,6 +1,7 @@
 /**
- * The reference's tokens: two maps, and the product's table of what a command needs. Whether somebody has it is
- * decided by the product's function too, so what is compared here is that all replicas use it alike.
+ * The reference model of tokens and authorization: two maps, plus the production table of the permissions that each
+ * command requires. The permission check itself also uses the production function, so this model verifies only that all
+ * replicas apply it identically.
  */
 import {
   type Asker,
@@ -63,7 +64,7 @@ export class PlainRights {
     return hasEnded ? null : this.askerFor(token);
   }
 
-  /** The token with this name, even if it has ended. */
+  /** The principal for the token with this name, even if the token has expired. */
   askerNamed(name: string): Asker | null {
     const token = this.tokens.get(name);
     return token === undefined ? null : this.askerFor(token);
@@ -75,7 +76,7 @@ export class PlainRights {
     return askerOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
   }
 
-  /** From IDENTITY_LEVEL on, tokens end by cluster time. */
+  /** From IDENTITY_LEVEL on, tokens expire by cluster time. */
   endByClusterTime(wallMs: number): void {
     for (const token of this.tokens.values()) if (token.endsAtMs === 0) this.setEnd(token, wallMs);
   }
@@ -85,20 +86,20 @@ export class PlainRights {
     token.endsAtMs = endsMs === 0 ? 0 : Math.max(1, this.clusterMs + endsMs - wallMs);
   }
 
-  /** What owns the sessions of the token with this name. */
+  /** The owner id under which the named token holds its sessions. */
   ownerNamed(name: string): string | undefined {
     const token = this.tokens.get(name);
     return token && askerOf(token).owner;
   }
 
-  /** Null: the command may be done. */
+  /** Returns null if the command is authorized. */
   refusalOf(command: Command, asker: Asker | null, level: number): ErrorCode | null {
     return this.enabled
       ? (refusalOf(needsOfCommand(command), asker, this.owners, level)?.code ?? null)
       : null;
   }
 
-  /** Null: done. */
+  /** Returns null on success. */
   run(command: RightsCommand, call: PlainRightsCall): ErrorCode | null {
     const { createdMs, asker, level, position } = call;
     const make = (name: string, id: TokenId, rights: TokenRights): PlainToken => {
@@ -201,7 +202,8 @@ export class PlainRights {
         this.roles.set(role, given ? [...others, grant] : others);
         return null;
       }
-      // By the keys, replicas check what clients show. No command is judged by them.
+      // Replicas use login keys to verify the credentials that clients present. The keys play no part in authorizing
+      // commands.
       case 'login-key':
         return this.enabled && asker !== '' ? 'KVD_FORBIDDEN' : null;
     }
@@ -238,7 +240,7 @@ export class PlainRights {
     return null;
   }
 
-  /** Would the change leave no admin as good as this one? */
+  /** True if the change would leave no admin token as strong as this one. */
   private isNeeded(token: PlainToken, after: PlainToken | null): boolean {
     const others = [...this.tokens.values()].filter(({ name }) => name !== token.name);
     const left = [...others, ...(after === null ? [] : [after])].map(strengthOf);
@@ -255,7 +257,7 @@ function isAdmin({ rights, more }: PlainToken): boolean {
   return rights.admin || more.roles.includes(ROOT_ROLE);
 }
 
-/** 0: no admin, or one that ends; 1: has only a certificate; 2: has a secret or a password. */
+/** 0: not an admin, or an admin that expires; 1: has only a certificate; 2: has a secret or a password. */
 function strengthOf(token: PlainToken): number {
   if (!isAdmin(token) || token.rights.endsMs !== 0) return 0;
   return hasSecret(token) || token.password !== null ? 2 : 1;

@@ -1,8 +1,11 @@
-/** What a schedule does at one of its times, as JOBS.md has it. */
+/** The reference model of what a schedule does when it fires, as specified in JOBS.md. */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
 import { recordIn, type Versions, whole } from './versions.js';
 
-/** The put of the schedule's next time, and the job if it adds one. `skipped`: why it may not. */
+/**
+ * Returns the put that stores the schedule's next run time, and the enqueue of its job if it adds one. `skipped` is the
+ * reason why it must not add one.
+ */
 export function scheduleOperations(
   versions: Versions,
   { queue, id, atMs, nextMs }: ScheduleTime,

@@ -1,4 +1,4 @@
-/** Transactions as the reference runs them: exactly as @kvd/protocol describes them, on plain maps. */
+/** The reference model of transactions: exactly as @kvd/protocol specifies them, on plain maps. */
 import {
   type Compare,
   type ErrorCode,
@@ -25,19 +25,19 @@ export interface PlainTxn {
   readonly succeeded: boolean;
   readonly events: readonly PlainEvent[];
   readonly results: readonly TxnOperationResult[];
-  /** The last number of each journal and queue that has new keys, by the prefix of the keys. */
+  /** The last sequence number of each journal and queue that has new keys, by key prefix. */
   readonly numbers: ReadonlyMap<string, number>;
   /** The keys of the jobs that were added, each with the key under which the job waits. */
   readonly added: ReadonlyMap<string, string>;
 }
 
-/** What a transaction has to know besides the keys. */
+/** The context that a transaction needs besides the keys. */
 export interface PlainCall {
   readonly isLease: (lease: number) => boolean;
   readonly lastNumber: (prefix: string) => number;
   readonly position: number;
   readonly wallMs: number;
-  /** The level of the slot. */
+  /** The cluster version of the slot. */
   readonly level: number;
 }
 
@@ -47,7 +47,7 @@ interface Branch {
   readonly changed: Map<string, PlainEntry | null>;
   readonly numbers: Map<string, number>;
   readonly added: Map<string, string>;
-  /** How many ids of jobs were made. */
+  /** The number of job ids generated so far. */
   ids: number;
 }
 
@@ -70,7 +70,7 @@ export function plainTxn(
   return { succeeded, events, results, numbers: branch.numbers, added: branch.added };
 }
 
-/** The entry that a put in the next revision makes. */
+/** The entry that a put would create in the next revision. */
 export function putEntry(versions: Versions, key: string, value: string, lease = 0): PlainEntry {
   const before = versions.get(key);
   const modRevision = versions.revision + 1;
@@ -82,7 +82,7 @@ export function text(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1');
 }
 
-/** The keys that a read or a watch asks for; null: it asks for none. */
+/** The key range that a read or a watch requests, or null if it requests no keys. */
 export function keysAsked(request: Request | WatchRequest): PlainRange | null {
   if ('key' in request) return rangeOf(rangeOfKey(request.key));
   return 'to' in request ? rangeOf(request) : null;
@@ -94,7 +94,7 @@ export function rangeOf({ from, to }: { readonly from: Uint8Array; readonly to: 
 
 function run(branch: Branch, operation: TxnOperation): TxnOperationResult | ErrorCode {
   const { versions, changed, call } = branch;
-  // All keys that a branch names are different. But one of them may be the key of a new journal entry.
+  // The keys that a branch names are all distinct, but one of them may be the key of a new journal entry.
   const isTaken = 'key' in operation && operation.type !== 'get' && changed.has(text(operation.key));
   switch (operation.type) {
     case 'get': {
@@ -260,12 +260,12 @@ function orderIn({ order, place }: Readonly<Record<string, unknown>>): string {
   return typeof order === 'string' ? order : digits(Number(place));
 }
 
-/** The entry as the operations before left it. */
+/** The entry after the branch's preceding operations. */
 function present({ versions, changed }: Branch, key: string): PlainEntry | null {
   return changed.has(key) ? (changed.get(key) ?? null) : versions.get(key);
 }
 
-/** A number whose key somebody has put is passed over. */
+/** Skips any number whose key already exists. */
 function nextNumber(
   { numbers, call, versions }: Branch,
   prefix: string,
@@ -281,7 +281,7 @@ export function digits(number: number): string {
   return String(number).padStart(16, '0');
 }
 
-/** Keys and values are bytes here, one in each character. */
+/** Keys and values are latin1 strings here, with one byte per character. */
 function utf8(name: string): string {
   return Buffer.from(name, 'utf8').toString('latin1');
 }

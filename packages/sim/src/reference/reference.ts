@@ -1,7 +1,7 @@
 /**
- * The reference: replays the chosen log as plainly as possible, on maps that nothing is removed from to save
- * space. It shares only the codec with the product. Every result, every revision and every answer about the
- * past is compared with it.
+ * The reference model: replays the chosen log as simply as possible, on maps from which nothing is ever removed just to
+ * save space. It shares only the codec with the production code. Every result, every revision and every response to a
+ * historical read is compared with it.
  */
 import type { Configuration, ConfigurationAt } from '@kvd/paxos';
 import {
@@ -38,9 +38,9 @@ import { scheduleOperations } from './plain-schedules.js';
 import { type PlainCall, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './plain-txn.js';
 import { type PlainEvent, type PlainRange, Versions } from './versions.js';
 
-/** A sign of life of a session is recorded only when the last recorded one is this old. */
+/** Session activity is recorded only if the last recorded activity is at least this old. */
 const ACTIVITY_GRAIN_MS = 10_000;
-/** The ranges that one slot may read, before and from MANY_RANGES_LEVEL on. */
+/** The number of ranges that one slot may read: before MANY_RANGES_LEVEL, and from then on. */
 const RANGES_MAX = [16, 1024] as const;
 const POSITIONS_PER_SLOT = 2 ** 16;
 const DONE: CommandResult = { type: 'done' };
@@ -67,28 +67,28 @@ interface Caller {
   readonly position: number;
   readonly wallMs: number;
   readonly key: Uint8Array;
-  /** The name of the token that asks. */
+  /** The name of the requesting token. */
   readonly asker: string;
-  /** The owner of the sessions, leases and keys of the token that asks. */
+  /** The owner id of the requesting token's sessions, leases and keys. */
   readonly owner: string;
-  /** The token that is charged for the keys that the command writes; null: none is. */
+  /** The token that is charged for the keys that the command writes, or null for none. */
   readonly writer: Asker | null;
-  /** The level of the slot. */
+  /** The cluster version of the slot. */
   readonly level: number;
   readonly isAdmin: boolean;
   readonly principal: string;
   readonly reason: string;
-  /** Does the command read more ranges than its slot allows? */
+  /** True if the command reads more ranges than its slot allows. */
   readonly isBeyond: boolean;
 }
 
 export class Reference {
   readonly versions = new Versions();
   readonly leases = new Map<number, PlainLease>();
-  /** The last number of each journal and queue, by the prefix of its keys. */
+  /** The last sequence number of each journal and queue, by key prefix. */
   private readonly numbers = new Map<string, number>();
   clusterMs = 0;
-  /** The level of the slot that is applied. */
+  /** The cluster version of the slot being applied. */
   private level = 0;
   compactRevision = 0;
   private programsCompactRevision = 0;
@@ -106,26 +106,29 @@ export class Reference {
     keysOfLease: (lease) => this.keysOf(lease).map((key) => Buffer.from(key, 'latin1')),
   });
 
-  /** `onExpired` is called when a lease ends because it was due. */
+  /** `onExpired` is called when a lease expires. */
   constructor(private readonly onExpired: (lease: number) => void = () => undefined) {}
 
   get revision(): number {
     return this.versions.revision;
   }
 
-  /** The revision below which nobody can read these keys. */
+  /** The compact revision for this range: older revisions of its keys cannot be read. */
   compactRevisionOf({ from, to }: PlainRange): number {
     const isOfPrograms = from < 'kvd0' && (to === '' || to > 'kvd/');
     return isOfPrograms ? Math.max(this.compactRevision, this.programsCompactRevision) : this.compactRevision;
   }
 
-  /** How much of its quota the token with this name uses; null: there is no such token. */
+  /** The quota usage of the token with this name, or null if there is no such token. */
   usedBy(name: string): Used | null {
     const token = this.rights.askerNamed(name);
     return token && this.quotas.usedBy(token);
   }
 
-  /** The configuration counts from alpha slots on, unless it does not replace the latest one (S11). */
+  /**
+   * Records a configuration, which takes effect alpha slots later. It is ignored unless it replaces the latest one
+   * (S11).
+   */
   configure(slot: number, configuration: Configuration): void {
     if (configuration.replaces === (this.configurations.at(-1)?.slot ?? 0))
       this.configurations.push({ slot, configuration });
@@ -137,7 +140,7 @@ export class Reference {
     return (known.at(-1) ?? first)?.configuration.level ?? 0;
   }
 
-  /** Applies the commands of the next slot and returns their results. Of errors only the code counts. */
+  /** Applies the commands of the next slot and returns their results. For errors, only the code is meaningful. */
   apply(slot: number, { clusterMs, wallMs, commands }: Batch): CommandResult[] {
     this.advanceClock(clusterMs);
     const level = this.levelAt(slot);
@@ -455,7 +458,7 @@ export class Reference {
     return { type: 'lease', lease, ttlMs };
   }
 
-  /** Ends a lease if it is due. The leader that proposed this may have been wrong. */
+  /** Expires a lease if it is due. The leader that proposed the expiry may have been wrong. */
   private expire(lease: number, caller: Caller): void {
     const { expiresMs } = this.leases.get(lease) ?? {};
     if (expiresMs === undefined || expiresMs > this.clusterMs) return;
@@ -474,7 +477,10 @@ export class Reference {
     return keys.filter((key) => this.versions.get(key)?.lease === lease);
   }
 
-  /** While rights are on, each token has idempotency keys of its own, besides those from before. */
+  /**
+   * While authentication is enabled, each token has its own namespace of idempotency keys, in addition to the keys
+   * recorded before.
+   */
   private ownKey(key: string, { owner }: Caller): string {
     if (owner === '') return key;
     const own = `${Buffer.from(owner).toString('latin1')}\0${key}`;
@@ -508,7 +514,7 @@ function rangesIn(command: Command): number {
   return ranges.length + [...success, ...failure].filter(({ type }) => type === 'delete-range').length;
 }
 
-/** The number by which kvd's clients know a lease whose id has more than 53 bits. */
+/** The number by which kvd's clients refer to a lease whose id has more than 53 bits. */
 function plainNumber(id: bigint): number {
   return Number(id < 2n ** 53n ? id : 2n ** 52n + (id % 2n ** 52n));
 }

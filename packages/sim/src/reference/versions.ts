@@ -1,10 +1,10 @@
 /**
- * The complete history of the reference: the events of every revision and all versions of every key. It
- * answers what a read of the past, a page of the history or a watcher may be told.
+ * The reference model's complete MVCC history: the events of every revision and all versions of every key. It provides
+ * the expected results of historical reads, history pages and watches.
  */
 import type { RevisionNote } from '@kvd/protocol';
 
-/** An entry. Keys and values are strings with one character for each byte. */
+/** An entry. Keys and values are latin1 strings, with one character per byte. */
 export interface PlainEntry {
   readonly key: string;
   readonly value: string;
@@ -14,7 +14,7 @@ export interface PlainEntry {
   readonly lease: number;
 }
 
-/** The fields of the JSON in a value. None if it holds anything else. */
+/** Parses a value as a JSON object. Returns an empty object if the value is anything else. */
 export function recordIn(value: string | undefined): Readonly<Record<string, unknown>> {
   try {
     const json: unknown = JSON.parse(value ?? '{}');
@@ -24,7 +24,7 @@ export function recordIn(value: string | undefined): Readonly<Record<string, unk
   }
 }
 
-/** A whole number from 0. Anything else counts as 0. */
+/** Returns the field if it is a non-negative integer, otherwise 0. */
 export function whole(field: unknown): number {
   return typeof field === 'number' && Number.isSafeInteger(field) && field > 0 ? field : 0;
 }
@@ -95,7 +95,7 @@ export class Versions {
     return revision;
   }
 
-  /** The entry that the key had after this revision. */
+  /** The key's entry as of this revision. */
   at(key: string, revision: number): PlainEntry | null {
     const versions = this.byKey.get(key) ?? [];
     for (let i = versions.length - 1; i >= 0; i--) {
@@ -105,7 +105,7 @@ export class Versions {
     return null;
   }
 
-  /** All entries of the range after this revision, in key order. */
+  /** All entries in the range as of this revision, in key order. */
   scan(range: PlainRange, revision: number): PlainEntry[] {
     const entries: PlainEntry[] = [];
     for (const key of this.byKey.keys()) {

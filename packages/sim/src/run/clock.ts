@@ -1,6 +1,6 @@
 /**
- * Virtual time: a queue of events, ordered by time and then by when they were added. Nothing sleeps, so a
- * second of virtual time costs only what its events cost.
+ * The virtual clock of the discrete-event simulation: a priority queue of events, ordered by time and then by insertion
+ * order. Nothing sleeps, so a second of virtual time costs only the time needed to run its events.
  */
 
 interface Event {
@@ -23,8 +23,8 @@ export class VirtualClock {
   }
 
   /**
-   * Runs the next event that is due by `throughMs` and moves time to it. Returns false when there is none,
-   * and moves time to `throughMs`.
+   * Advances time to the next event that is due by `throughMs`, and runs it. If there is none, advances time to
+   * `throughMs` and returns false.
    */
   step(throughMs: number): boolean {
     const first = this.heap[0];

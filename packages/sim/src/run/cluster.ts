@@ -1,4 +1,4 @@
-/** The machines of a run and their judges, as faults, clients and scenarios see them. */
+/** The machines and invariant checkers of a run, as seen by faults, clients and scenarios. */
 import type { ReplicaId } from '@kvd/paxos';
 import type { Told } from '../judges/told.js';
 import type { Host } from '../machine/host.js';
@@ -7,28 +7,31 @@ import type { Target } from '../plan/plan.js';
 import type { Reference } from '../reference/reference.js';
 
 export interface Cluster extends Surroundings {
-  /** The machines that a plan numbers. Replica N is at index N - 1; spares come last. */
+  /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
   readonly founders: readonly Host[];
-  /** The hosts, followed by their twins. */
+  /** The hosts, followed by their duplicate incarnations. */
   readonly machines: readonly Host[];
   readonly reference: Reference;
   readonly told: Told;
-  /** The replicas that began to lead, in order. */
+  /** Each time a replica became leader, in order. */
   readonly leaderships: readonly { readonly atMs: number; readonly id: ReplicaId }[];
-  /** True when the scenario loses more disks than the members survive. */
+  /** True if the scenario loses more disks than the membership tolerates. */
   readonly isHopeless: boolean;
   /** Adds a second machine for the same replica. */
   addTwin(host: Host): Host;
 }
 
-/** The machine that a plan means. `leader` is the leader of the highest ballot, or the first machine if nobody leads. */
+/**
+ * Resolves a plan's target to a machine. `leader` is the leader with the highest ballot, or the first machine if there
+ * is no leader.
+ */
 export function findTarget({ hosts }: Cluster, target: Target): Host {
   if (target !== 'leader') return hosts[(target - 1) % hosts.length] as Host;
   return hosts.reduce((leader, host) => (counterOf(host) > counterOf(leader) ? host : leader));
 }
 
-/** The counter of the ballot that this machine leads with, or 0 if it does not lead. */
+/** The counter of this machine's ballot if it is a leader, otherwise 0. */
 function counterOf({ replica }: Host): number {
   return replica?.node.isLeading === true ? Number(replica.node.status().ballot.split('.')[0]) : 0;
 }

@@ -1,4 +1,4 @@
-/** Describes messages in words, for the trace. */
+/** Formats messages as human-readable text for the trace. */
 import type { Ballot, LogEntry, Value } from '@kvd/paxos';
 import type { Response, WatchMessage } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';

@@ -1,6 +1,6 @@
 /**
- * The record of a run: a hash of everything that happened, in order, and on request the same as lines for
- * people. Two runs with equal hashes were equal event by event.
+ * The event log of a run: a running hash of everything that happened, in order, and optionally a human-readable trace
+ * of the same. Two runs with equal hashes were identical, event by event.
  */
 import { crc32 } from 'node:zlib';
 import type { VirtualClock } from './clock.js';
@@ -16,13 +16,13 @@ export class Journal {
   constructor(
     private readonly clock: VirtualClock,
     readonly wanted: boolean,
-    /** Null: nobody wants one. */
+    /** Null if no recording was requested. */
     readonly recording: Recording | null = null,
   ) {}
 
   /**
-   * Records an event: its kind, the replica or client that it concerns, and a number that tells such events
-   * apart.
+   * Records an event: its kind, the replica or client that it concerns, and a number that distinguishes it from similar
+   * events.
    */
   mark(kind: number, who: number, what: number): void {
     this.mix(Math.floor(this.clock.nowMs * 1000));
@@ -34,7 +34,7 @@ export class Journal {
     this.mark(kind, who, crc32(bytes));
   }
 
-  /** Adds a line for people. The text is only made when somebody wants the lines. */
+  /** Adds a line to the human-readable trace. The text is built only if the trace is enabled. */
   say(who: number | string, text: () => string): void {
     if (who === 'fault') this.recording?.onFault(text());
     if (!this.wanted || this.lines.length >= LINES_MAX) return;

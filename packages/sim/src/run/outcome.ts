@@ -1,11 +1,11 @@
-/** What came of a run. */
+/** The result of a simulation run. */
 import type { JsonFields } from '@kvd/protocol';
 import type { Violation } from '../judges/violation.js';
 import type { Plan } from '../plan/plan.js';
 
 export interface Outcome {
   readonly plan: Plan;
-  /** Null: nothing was wrong. */
+  /** Null if no invariant was violated. */
   readonly violation: Violation | null;
   readonly atMs: number;
   /** Hash of everything that happened. Equal runs have equal hashes. */
@@ -14,6 +14,6 @@ export interface Outcome {
   readonly slots: number;
   readonly operations: { readonly ok: number; readonly failed: number; readonly unknown: number };
   readonly trace: readonly string[];
-  /** What the console plays: an object for each line of the file. Absent when it was not wanted. */
+  /** The recording for playback in the console: one object for each line of the trace file. Absent unless requested. */
   readonly recording?: readonly JsonFields[];
 }

@@ -1,6 +1,6 @@
 /**
- * Seeded random numbers. Every part of a simulation has a stream of its own, forked by name. So leaving out a
- * fault or an operation does not change what the other parts draw.
+ * A seeded pseudorandom number generator. Each component of a simulation has its own stream, forked by name, so
+ * omitting a fault or an operation does not change what the other components draw.
  */
 
 /** sfc32 by Chris Doty-Humphrey (PractRand): small and fast, and it passes the usual test batteries. */
@@ -17,7 +17,7 @@ export class Random {
     for (let i = 0; i < 15; i++) this.uint32();
   }
 
-  /** Makes another stream. It depends on the name and on how much was drawn before. */
+  /** Creates a new stream, determined by the name and by how many numbers were drawn from this one before. */
   fork(name: string): Random {
     return new Random(this.seed(), name);
   }
@@ -43,7 +43,7 @@ export class Random {
     return probability > 0 && this.next() < probability;
   }
 
-  /** A whole number from `low` to `high`, both included. */
+  /** An integer from `low` to `high`, inclusive. */
   integer(low: number, high: number): number {
     return low + Math.floor(this.next() * (high - low + 1));
   }
@@ -52,7 +52,7 @@ export class Random {
     return low + this.next() * (high - low);
   }
 
-  /** Many small numbers and few large ones. */
+  /** An exponentially distributed number: many small values and few large ones. */
   exponential(mean: number): number {
     return -Math.log(1 - this.next()) * mean;
   }
@@ -78,7 +78,7 @@ export class Random {
   }
 }
 
-/** Makes a list of `count` things, from the first to the last. */
+/** Builds a list of `count` elements, calling `make` for each index in order. */
 export function times<T>(count: number, make: (i: number) => T): T[] {
   return Array.from({ length: count }, (_, i) => make(i));
 }

@@ -1,6 +1,6 @@
 /**
- * Records what the replicas did and what they sent each other, for the console, which plays it forwards and back
- * (TESTING.md). It never influences the run.
+ * Records the replicas' steps and messages for the console, which can play them forward and backward (TESTING.md).
+ * Recording never affects the run.
  */
 import { formatBallot } from '@kvd/paxos';
 import type { JsonFields } from '@kvd/protocol';
@@ -10,16 +10,16 @@ import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';
 import { times } from './random.js';
 
-/** The most events that are kept. Of a longer run, the beginning is left out. */
+/** The maximum number of events to keep. In a longer run, the earliest events are dropped. */
 const EVENTS_MAX = 200_000;
 
 interface SentMessage extends JsonFields {
   readonly type: 'message';
-  /** When it arrived first; null: not yet, or never. */
+  /** The time of its first arrival, or null if it has not arrived (and may never). */
   arrives: number | null;
 }
 
-/** The messages in a frame that is on its way, by its receiver. The same bytes may go to several. */
+/** The messages in each in-flight frame, by receiver. The same bytes may be sent to several receivers. */
 type Sent = WeakMap<Uint8Array, Map<number, readonly SentMessage[]>>;
 
 export class Recording {
@@ -29,7 +29,7 @@ export class Recording {
 
   constructor(private readonly clock: VirtualClock) {}
 
-  /** @param isGone true once the process has died, whatever it still does in the same event */
+  /** @param isGone returns true once the process has died, even if its code is still running in the same event */
   recorderOf(replica: number, isGone: () => boolean): Recorder {
     return {
       isOn: true,
@@ -44,7 +44,7 @@ export class Recording {
     };
   }
 
-  /** The process of a replica ended, by itself or not. */
+  /** Called when a replica's process has ended, whether it exited or was killed. */
   onEnd(replica: number): void {
     this.#add({ replica, at: this.#nowMs, type: 'stopped' });
   }
@@ -65,7 +65,7 @@ export class Recording {
     this.#put(frame, machine, messages);
   }
 
-  /** Frames to one machine leave as one. */
+  /** Called when several frames to one machine are coalesced into one. */
   onJoined(machine: number, frames: readonly Uint8Array[], joined: Uint8Array): void {
     this.#put(
       joined,
@@ -78,12 +78,12 @@ export class Recording {
     for (const message of this.#sent.get(frame)?.get(machine) ?? []) message.arrives ??= this.#nowMs;
   }
 
-  /** What happened so far. Messages that are on their way have `arrives` null. */
+  /** The events recorded so far. For a message in flight, `arrives` is null. */
   get events(): readonly JsonFields[] {
     return this.#events;
   }
 
-  /** The whole record, one object for each line of the file. */
+  /** The whole recording, with one object for each line of the trace file. */
   lines({ seed, scenario, replicas, spares }: Plan, violation: Violation | null): JsonFields[] {
     const ids = times(replicas + spares, (i) => i + 1);
     const left = this.#leftOut === 0 ? {} : { leftOut: this.#leftOut };
@@ -116,7 +116,7 @@ export class Recording {
   }
 }
 
-/** What the message is, and which slots and ballot it is about. */
+/** The message's type, and the slots and ballot that it concerns. */
 function summaryOf(message: PeerMessage): JsonFields {
   const slot = 'slot' in message ? message.slot : 'slots' in message ? message.slots.at(-1) : undefined;
   return {

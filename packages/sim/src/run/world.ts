@@ -1,6 +1,6 @@
 /**
- * A simulated world: clock, network, machines, clients and judges, built from a plan and run to its end. The
- * same plan gives the same run, event by event. The first violation ends the run; nothing is tried again.
+ * A simulated world: clock, network, machines, clients and invariant checkers, built from a plan and run to completion.
+ * The same plan produces the same run, event by event. The first violation ends the run; nothing is retried.
  */
 import { NO_TOKEN, OWN_TOKEN, PROMPT_LEVEL, type Revision, type TokenId } from '@kvd/protocol';
 import { levelOf, type ReplicaId } from '@kvd/paxos';
@@ -39,22 +39,22 @@ import { Recording } from './recording.js';
 
 const BOUNDS_EVERY_MS = 500;
 /**
- * The probe waits for a change of the members that is under way, but no longer than this share of the
- * remaining time.
+ * The final liveness probe waits for a membership change in progress, but for at most this fraction of the remaining
+ * time.
  */
 const PATIENCE = 0.4;
 const PATIENCE_EVERY_MS = 200;
 const TWIN_NUMBERS = 100;
-/** No run is shorter than this, however soon all clients have their answers. */
+/** The minimum duration of a run, however early the clients finish. */
 const LASTS_MS = 30_000;
-/** Several times what the busiest runs take. A run that needs more is in an endless loop. */
+/** Several times the number of events in the busiest runs. A run that exceeds this is in an endless loop. */
 const EVENTS_MAX = 3_000_000;
 
 export interface RunOptions {
   readonly parts?: Parts;
-  /** Keep the readable lines too. */
+  /** Also collect the human-readable trace. */
   readonly trace?: boolean;
-  /** Record what the console plays. */
+  /** Record the run for playback in the console. */
   readonly records?: boolean;
 }
 
@@ -69,9 +69,9 @@ export class World {
   readonly random: Random;
   readonly journal: Journal;
   readonly network: Network;
-  /** The machines that a plan numbers. Replica N is at index N - 1; spares come last. */
+  /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
-  /** All machines, including twins. */
+  /** All machines, including duplicate incarnations. */
   readonly machines: Host[];
   readonly votes: Votes;
   readonly states: States;
@@ -87,9 +87,9 @@ export class World {
   readonly census = new Census(this);
   readonly operator: Operator;
   readonly connections: Connections;
-  /** The replicas that began to lead, in order. */
+  /** Each time a replica became leader, in order. */
   readonly leaderships: { readonly atMs: number; readonly id: ReplicaId }[] = [];
-  /** Reasons of the starts that were refused. */
+  /** The reasons for which processes refused to start. */
   readonly refusals: string[] = [];
   private readonly clients: SimClient[];
   readonly watchers: readonly SimWatcher[];
@@ -160,7 +160,7 @@ export class World {
     clock.at(plan.calmMs + plan.graceMs, () => this.probe());
     clock.after(BOUNDS_EVERY_MS, () => this.checkBounds());
     while (this.runUntilUnsettled()) {
-      // Asynchronous work, such as opening a directory, ends before the next event.
+      // Let asynchronous work, such as opening a directory, finish before the next event.
       await new Promise((resolve) => setImmediate(resolve));
       this.network.flush();
     }
@@ -169,7 +169,7 @@ export class World {
     return this.outcome();
   }
 
-  /** The addresses that a joining replica may ask: those of the members. */
+  /** The addresses that a joining replica may contact: those of the members. */
   get contacts(): readonly { readonly id: ReplicaId; readonly address: string }[] {
     const { members } = this.census;
     return (members.length > 0 ? members : this.founders).map(({ id, address }) => ({ id, address }));
@@ -183,7 +183,7 @@ export class World {
     return this.scenario?.isHopeless === true;
   }
 
-  /** The lowest level of the cluster as a whole and of the programs on its machines. */
+  /** The minimum of the cluster version in force and the versions that the machines' releases support. */
   private get lowestLevel(): number {
     const configuration = this.votes.chain.governing(this.states.appliedThrough + 1);
     return Math.min(
@@ -199,12 +199,12 @@ export class World {
     return twin;
   }
 
-  /** Asynchronous work has begun. It has to end before the next event. */
+  /** Signals that asynchronous work has started, which must finish before the next event. */
   settle(): void {
     this.unsettled = true;
   }
 
-  /** Runs something. An exception ends the run as a violation. */
+  /** Runs a callback. An exception ends the run with a violation. */
   guard(run: () => void): void {
     try {
       run();
@@ -225,8 +225,8 @@ export class World {
   }
 
   /**
-   * A start was refused. That is right for a disk that cannot be read, and in scenarios for a directory of
-   * another replica.
+   * Called when a process refuses to start. This is expected if its disk cannot be read, and in scenarios where it has
+   * another replica's directory.
    */
   onRefused(host: Station, error: unknown): void {
     if (error instanceof StoreError && error.kind !== 'damaged') return;
@@ -235,7 +235,7 @@ export class World {
     throw safety('start', `replica ${host.id} refused to start: ${String(error)}`);
   }
 
-  /** Runs events until asynchronous work is under way. Returns false when the run is over. */
+  /** Runs events until one of them starts asynchronous work. Returns false when the run is over. */
   private runUntilUnsettled(): boolean {
     const { clock, network, plan } = this;
     while (this.violation === null && !this.isOver) {
@@ -257,8 +257,8 @@ export class World {
   }
 
   /**
-   * Some time after the last fault, asks every member for a write and a read, which also shows whether it has
-   * caught up.
+   * The liveness probe: some time after the last fault, sends a write and a read to every member, which also shows
+   * whether it has caught up.
    */
   private probe(): void {
     const { census, clock, plan } = this;
@@ -279,7 +279,9 @@ export class World {
     }
   }
 
-  /** True when all clients have their answers, all replicas have caught up and no change is under way. */
+  /**
+   * True when all clients have their responses, all replicas have caught up, and no membership change is in progress.
+   */
   private get isOver(): boolean {
     if (
       this.clock.nowMs < LASTS_MS ||

@@ -1,4 +1,4 @@
-/** Scenarios of clocks that jump, clients that try again, and roles that are killed. */
+/** Scenarios with clock jumps, client retries, and killed Paxos roles. */
 import { inSlowMotion, SLOWNESS } from '../plan/generate.js';
 import { lateFollower } from '../plan/generate-faults.js';
 import { drawWriters } from '../plan/generate-operations.js';
@@ -49,7 +49,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     replicasMin: 1,
     shape: (plan) => inSlowMotion(plan, SLOWNESS[0]),
     faults: firstThree(crashes('some', null)),
-    // From a quarter of the time on, nobody asks for anything for longer than a session lives.
+    // Starting a quarter into the run, no requests are sent for longer than the session TTL.
     moves: (atMs, { calmMs }) => (atMs > calmMs * 0.25 && atMs < calmMs * 0.85 ? atMs / 4 : atMs),
   },
   {
@@ -105,7 +105,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     name: 'data-model',
     title: 'watches, leases, transactions and history, with restarts, lagging followers and jumping clocks',
     data: 4,
-    // Snapshots come often, and there are few retries to hide the operations.
+    // Snapshots are frequent, and there are few retries to mask the operations.
     shape: () => ({ alpha: 2, snapshotSlots: 4 }),
     faults: together(
       firstThree(crashes('some', 'send')),
@@ -127,8 +127,8 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     title: 'a replica that led through an idle time leads again: no lease ends early',
     replicasMin: 2,
     data: 3,
-    // The first leader leads for long while nothing is written, and its clock goes on. Then others lead and
-    // grant leases.
+    // The first leader leads through a long idle period, during which its clock keeps running. Then others become
+    // leader and grant leases.
     faults: (dice) => {
       const first = dice.founder();
       const second = (first % dice.plan.replicas) + 1;

@@ -1,4 +1,4 @@
-/** Scenarios of processes that die and replicas that fall behind. */
+/** Scenarios with process crashes and lagging replicas. */
 import { LEVEL } from '@kvd/protocol';
 import { liveness } from '../judges/violation.js';
 import { crash, cutOff } from '../plan/dice.js';

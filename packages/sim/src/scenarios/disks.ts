@@ -1,4 +1,4 @@
-/** Scenarios of disks that are full, slow, damaged, exchanged or empty. */
+/** Scenarios with disks that are full, slow, damaged, swapped or wiped. */
 import { safety } from '../judges/violation.js';
 import { crash, cutOff, wipe } from '../plan/dice.js';
 import type { Fault } from '../plan/plan.js';
@@ -54,8 +54,8 @@ export const DISKS: readonly Scenario[] = [
     name: 'damaged-source',
     title: 'a bit flips in the log or state of a leader that a newcomer has to learn from',
     replicasMin: 5,
-    // With even seeds the leader has cut the slots from its log, and the newcomer needs a snapshot. With odd
-    // seeds nothing is ever cut.
+    // With even seeds, the leader has truncated the slots from its log, so the new replica needs a snapshot. With odd
+    // seeds, the log is never truncated.
     shape: ({ seed }) => ({ ...shortLogs(), snapshotSlots: seed % 2 === 0 ? 1 : 10_000 }),
     faults: (dice, { seed }) => [
       {
@@ -191,7 +191,7 @@ export const DISKS: readonly Scenario[] = [
       const replica = dice.founder();
       return [
         cutOff(replica, 3500, atMs),
-        // The disk is slow, so the error can strike at any step of the installation, even the last.
+        // The disk is slow, so the error can occur at any step of the installation, even the last.
         { kind: 'slow-disk', replica, factor: 50, forMs: 2500, atMs: atMs + 3400 },
         {
           kind: 'write-error',
@@ -235,7 +235,7 @@ export const DISKS: readonly Scenario[] = [
               atMs: calmMs - 8000,
             },
       ),
-    // Some operations must come while there is no space.
+    // Some operations must arrive while the disks are full.
     moves: (atMs, { calmMs }, i) => (i % 2 === 0 ? atMs : calmMs - 8000 + i * 50),
   },
   {

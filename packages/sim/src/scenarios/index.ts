@@ -1,7 +1,7 @@
 /**
- * Scenarios: every fault that kvd has to survive and every promise of MEMBERSHIP.md, by name. A scenario
- * says which faults it injects, at times and on victims drawn from the seed, and what must be true at the end
- * besides what every run is judged by. The cluster and the clients are drawn as for any seed.
+ * The named scenarios: one for every fault that kvd must survive and every guarantee in MEMBERSHIP.md. A scenario
+ * specifies the faults to inject, with times and targets drawn from the seed, and what must hold at the end in addition
+ * to the invariants of every run. The cluster and the clients are generated as for any other seed.
  */
 import { Dice, inOrder } from '../plan/dice.js';
 import { drawShape, randomPlan } from '../plan/generate.js';
@@ -32,8 +32,9 @@ export function scenarioNamed(name: string): Scenario | undefined {
 }
 
 /**
- * Makes the plan that a seed stands for: a scenario, or a random mixture if `name` is null. With `replicas` null, the
- * seed decides. @throws Error for an unknown scenario
+ * Generates the plan for a seed: the named scenario, or a random mix if `name` is null. If `replicas` is null, the seed
+ * determines the cluster size.
+ * @throws Error for an unknown scenario
  */
 export function planOf(seed: number, replicas: number | null, name: string | null): Plan {
   if (name === null) return randomPlan(seed, replicas);

@@ -1,4 +1,4 @@
-/** Scenarios of members that join, leave, lose their disks and come back. */
+/** Scenarios with membership changes: members that join, leave, lose their disks and return. */
 import { liveness, safety } from '../judges/violation.js';
 import { ask, crash, cutOff, type Dice, wipe } from '../plan/dice.js';
 import type { Fault, MemberAsk, Plan } from '../plan/plan.js';
@@ -17,7 +17,7 @@ import {
   together,
 } from './scenario.js';
 
-/** Fails unless a change of each of these types was done, if the plan asks for one. */
+/** Fails unless a change of each of these types was completed, if the plan requests one. */
 function expectDone(...types: readonly MemberAsk['type'][]): (run: EndedRun) => void {
   return ({ operator, plan }) => {
     for (const type of types) {
@@ -34,7 +34,7 @@ function withSpares(spares: number): (plan: Plan) => Partial<Plan> {
   return ({ alpha }) => ({ spares, alpha: Math.min(alpha, 8) });
 }
 
-/** Draws faults for three moments, early in each third of the time before the calm. */
+/** Generates faults at three points in time, early in each third of the fault phase. */
 function thrice(draw: DrawAt): Draw {
   return at([2500, 9000, 15_500], (dice, atMs, i) => draw(dice, atMs + dice.between(0, 500), i));
 }
@@ -258,7 +258,7 @@ export const MEMBERS: readonly Scenario[] = [
       const atMs = dice.between(17_000, 21_000);
       return lost.map((replica) => wipe(replica, dice.between(1, 2000), atMs + dice.between(0, 5)));
     },
-    // The cluster has to get something done before that.
+    // The cluster must make some progress before the disks are lost.
     moves: (atMs) => atMs * 0.6,
     expect: ({ votes }) => {
       if (votes.chain.all.length > 1) throw safety('S5', 'a minority admitted a replica');

@@ -1,14 +1,17 @@
-/** Scenarios of leaders and links that fail and recover. */
+/** Scenarios with leaders and network links that fail and recover. */
 import { liveness } from '../judges/violation.js';
 import { crash, cutOff } from '../plan/dice.js';
 import { halfTold, sleepingLeader } from '../plan/generate-faults.js';
 import { times } from '../run/random.js';
 import { apart, at, clientsWith, type EndedRun, kvdTiming, often, type Scenario } from './scenario.js';
 
-/** After losing its leader, the cluster has another one within this time, at kvd's own timing. */
+/**
+ * The maximum failover time: with kvd's default timing, the cluster has a new leader this soon after losing the old
+ * one.
+ */
 const FAILOVER_MS = 2000;
 
-/** Fails unless another replica began to lead soon after each fault. The faults all hit the leader. */
+/** Fails unless another replica became leader soon after each fault. All the faults target the leader. */
 function expectFailover({ plan, leaderships }: EndedRun): void {
   for (const { atMs } of plan.faults) {
     const next = leaderships.find((leadership) => leadership.atMs > atMs);

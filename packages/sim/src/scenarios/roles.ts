@@ -1,9 +1,9 @@
-/** Scenarios of roles that are killed and restored while something else goes wrong on the same machines. */
+/** Scenarios in which Paxos roles are killed and restored while other faults affect the same machines. */
 import { ask, crash, cutOff, type Dice } from '../plan/dice.js';
 import type { Fault, Target } from '../plan/plan.js';
 import { add, every, type Scenario } from './scenario.js';
 
-/** Draws a write error that ends before anybody gives up. */
+/** Generates a disk-full write error that ends before anything times out. */
 function noSpace(dice: Dice, replica: number, parts: readonly ('log' | 'state')[], atMs: number): Fault {
   return {
     kind: 'write-error',
@@ -73,7 +73,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
         atMs: atMs + dice.between(0, 1500),
       });
       return [
-        // The spare comes and goes. Then a founder is made to lead, demoted and promoted.
+        // The spare joins and leaves. Then a founding member is made leader, demoted and promoted.
         type ? ask(atMs, { type, replica: type === 'remove' ? dice.spare : founder }) : add(atMs, dice.spare),
         kill(dice.founder()),
         kill('leader'),

@@ -1,4 +1,4 @@
-/** What a scenario is, and the draws, shapes and expectations that several scenarios share. */
+/** The definition of a scenario, and the fault generators, plan overrides and expectations that scenarios share. */
 import { liveness } from '../judges/violation.js';
 import { ask, type Dice } from '../plan/dice.js';
 import type { ClientPlan, Fault, FaultAction, Fuse, Plan, Weather, WritesAtCrash } from '../plan/plan.js';
@@ -6,41 +6,40 @@ import type { Cluster } from '../run/cluster.js';
 import { times } from '../run/random.js';
 import type { Operator } from '../workload/operator.js';
 
-/** What a scenario can look at when its run has ended. */
+/** What a scenario can inspect after its run has ended. */
 export interface EndedRun extends Cluster {
   readonly operator: Operator;
-  /** Reasons of the starts that were refused. */
+  /** The reasons for which processes refused to start. */
   readonly refusals: readonly string[];
 }
 
-/** Draws one fault or several. */
+/** Generates one or more faults. */
 export type Draw = (dice: Dice, plan: Plan) => Fault | Fault[];
-/** The same for the `i`th of several moments. */
+/** Generates one or more faults for the `i`th of several points in time. */
 export type DrawAt = (dice: Dice, atMs: number, i: number) => Fault | Fault[];
 
 export interface Scenario {
   readonly name: string;
-  /** What happens and what must come of it, in a line for --list. */
+  /** A one-line description of the faults and the expected outcome, for --list. */
   readonly title: string;
-  /** The scenario makes no sense with fewer replicas. Absent: 3. */
+  /** The smallest cluster size for which the scenario makes sense. Default: 3. */
   readonly replicasMin?: number;
-  /** Says what is different from the drawn plan. Its operations are added to the drawn ones. */
+  /** Returns overrides for the generated plan. Any operations that it returns are added to the generated ones. */
   readonly shape?: (plan: Plan) => Partial<Plan>;
-  /** How many operations use the data model. Absent: drawn. */
+  /** Scales the number of operations that use the data model. Default: chosen at random. */
   readonly data?: number;
   readonly faults: Draw;
   /** Moves the `i`th operation to another time. */
   readonly moves?: (atMs: number, plan: Plan, i: number) => number;
   /**
-   * True when more disks are lost than the members survive. The cluster need not recover; only its safety is
-   * judged.
+   * True if more disks are lost than the membership tolerates. The cluster need not recover; only safety is checked.
    */
   readonly isHopeless?: boolean;
-  /** Throws when the expected result is missing. Called after every judge has passed the run. */
+  /** Throws if the expected outcome did not occur. Called after the run has passed all invariant checkers. */
   readonly expect?: (run: EndedRun) => void;
 }
 
-// When faults strike
+// Timing of faults
 
 export function together(...draws: readonly Draw[]): Draw {
   return (dice, plan) => draws.flatMap((draw) => draw(dice, plan));
@@ -54,7 +53,7 @@ export function at(moments: readonly number[], draw: DrawAt): Draw {
   return (dice) => moments.flatMap((atMs, i) => draw(dice, atMs, i));
 }
 
-/** Draws faults `count` times, from when the cluster is founded. */
+/** Generates faults `count` times, periodically, starting once the cluster is bootstrapped. */
 export function every(periodMs: number, count: number, draw: DrawAt): Draw {
   return at(
     times(count, (i) => 1500 + i * periodMs),
@@ -62,13 +61,13 @@ export function every(periodMs: number, count: number, draw: DrawAt): Draw {
   );
 }
 
-/** Draws a fault `least` to `most` times, at random moments. */
+/** Generates a fault `least` to `most` times, at random times. */
 export function often(least: number, most: number, draw: (dice: Dice) => FaultAction): Draw {
   return (dice, { calmMs }) =>
     times(dice.integer(least, most), () => ({ ...draw(dice), atMs: dice.between(1500, calmMs - 1000) }));
 }
 
-/** Draws single faults, far enough apart for a failover between them. */
+/** Generates single faults, far enough apart for a failover between them. */
 export function apart(draw: (dice: Dice) => FaultAction): Draw {
   return at([4000, 9000, 14_000], (dice, atMs) => ({ ...draw(dice), atMs: atMs + dice.between(0, 500) }));
 }
@@ -94,7 +93,7 @@ export function replace(atMs: number, leaves: number, replica: number): Fault {
   return ask(atMs, { type: 'replace', replica, leaves });
 }
 
-// Shapes
+// Plan overrides
 
 export const MILD: Weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 0.5, jitterMs: 1 };
 
@@ -102,7 +101,7 @@ export function clientsWith({ clients }: Plan, change: Partial<ClientPlan>): Par
   return { clients: clients.map((client) => ({ ...client, ...change })) };
 }
 
-/** Logs are cut as early as possible, so a replica that lags needs a snapshot. */
+/** Truncates logs as early as possible, so that a lagging replica needs a snapshot. */
 export function shortLogs(): Partial<Plan> {
   return { alpha: 2, snapshotSlots: 1, batchCommands: 1 };
 }
@@ -122,7 +121,7 @@ export function kvdTiming(plan: Plan): Partial<Plan> {
 
 // Expectations
 
-/** Fails unless every founder that lost its directory votes again with its new incarnation. */
+/** Fails unless every founding member that lost its directory votes again with its new incarnation. */
 export function expectReadmitted({ votes: { chain }, hosts }: EndedRun): void {
   for (const { replicaId, incarnation } of chain.founding?.members ?? []) {
     const host = hosts[replicaId - 1];

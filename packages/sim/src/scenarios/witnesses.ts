@@ -1,13 +1,13 @@
 /**
- * Scenarios of witnesses. Two replicas with the data and a third with only a vote survive the loss of any
- * one.
+ * Scenarios with witnesses. Two data replicas and a third replica that only votes survive the loss of any one of the
+ * three.
  */
 import { crash, cutOff, type Dice, wipe } from '../plan/dice.js';
 import type { Plan } from '../plan/plan.js';
 import { times } from '../run/random.js';
 import { add, at, expectReadmitted, replace, type Scenario, shortLogs, together } from './scenario.js';
 
-/** Makes the last replicas witnesses, as many as are no quorum by themselves. */
+/** Makes the last replicas witnesses: as many as possible without the witnesses alone forming a quorum. */
 function withWitnesses({ replicas, seed }: Plan): Partial<Plan> {
   const witnesses = times(Math.floor((replicas - 1) / 2), (i) => replicas - i);
   return { witnesses, ...shortLogs(), snapshotSlots: seed % 4 === 0 ? 16 : 1 };
@@ -51,7 +51,7 @@ export const WITNESSES: readonly Scenario[] = [
       const forMs = dice.between(1800, 2500);
       return [
         cutOff(witness, forMs, atMs),
-        // The logs are cut above what the witness has, but not above what this replica has.
+        // The logs are truncated beyond what the witness has, but not beyond what this replica has.
         cutOff(other, dice.between(1500, 3000), atMs + dice.between(700, 1500)),
         wipe(
           dice.pick([witness, dataReplica(dice), dataReplica(dice)]),

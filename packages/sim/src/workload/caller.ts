@@ -1,4 +1,4 @@
-/** What an operation of the workload needs of the client that performs it. */
+/** The client interface through which workload operations send their requests. */
 import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
 import type { History } from '../judges/history.js';
@@ -6,8 +6,8 @@ import type { Ledger } from '../judges/ledger.js';
 import type { ClientPlan } from '../plan/plan.js';
 
 /**
- * Receives the end of a call. `refused`: the answer was one of the errors that the caller accepts; `response`
- * says which. `sentMs` is when the attempt that was answered had been sent.
+ * Called when a call completes. `refused` means that the response was one of the errors that the caller accepts;
+ * `response` contains it. `sentMs` is the send time of the attempt that received the response.
  */
 export type End = (
   outcome: 'ok' | 'refused' | 'failed' | 'unknown',
@@ -18,7 +18,7 @@ export type End = (
 /** A sequence number in a session. */
 export interface Numbered {
   readonly origin: Origin;
-  /** Says that nobody waits for the answer any more. */
+  /** Signals that the response is no longer awaited. */
   readonly settle: () => void;
 }
 
@@ -28,7 +28,7 @@ export interface Caller {
   readonly clock: VirtualClock;
   readonly history: History;
   readonly ledger: Ledger;
-  /** True when it begins nothing new. */
+  /** True if the client starts no new operations. */
   readonly isRetired: boolean;
   number(): Numbered;
   /** @param token a token to use instead of the client's own */
@@ -41,7 +41,7 @@ export interface Caller {
   mutate(
     command: Command,
     how: {
-      /** True when it may be sent again although an earlier attempt may have been applied. */
+      /** True if it is safe to retry even though an earlier attempt may have been applied. */
       readonly retrySafe: boolean;
       readonly forMs?: number;
       readonly accepts?: readonly ErrorCode[];

@@ -1,10 +1,10 @@
 /**
- * A client of the workload. It takes its operations in order and gives their requests to the Sender, the same code as in
- * `@kvd/client`: that keeps the session, sends again, and says in the end what may have been done. The judges see what
- * it says.
+ * A simulated workload client. It performs its operations in order and passes their requests to the Sender, the same
+ * code that `@kvd/client` uses, which maintains the session, retries, and finally reports whether each request may have
+ * been applied. The invariant checkers observe those reports.
  *
- * This file stands in for sockets and timers. It chooses replicas, and takes a line for broken when an answer is late.
- * Requests and answers pass through the real codec.
+ * This file replaces sockets and timers. It chooses replicas, and treats a connection as broken when a response is
+ * late. Requests and responses pass through the real codec.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -44,12 +44,15 @@ import { drawFollowUp } from './follow-up.js';
 import { REFUSALS } from './past.js';
 import { perform } from './perform.js';
 
-/** Carries requests of a client to the replicas, and their answers back. */
+/** Carries a client's requests to the replicas, and their responses back. */
 export interface ClientNetwork {
   readonly replicaIds: readonly ReplicaId[];
-  /** Returns false when nobody listens there; the client knows that at once. */
+  /** Returns false if the replica is not listening, which the client learns immediately. */
   send(client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId): boolean;
-  /** Opens a watch at the replica; revision 0: from now on. It ends by itself after a while. */
+  /**
+   * Opens a watch at the replica; revision 0 means from the current revision. The watch ends automatically after a
+   * while.
+   */
   watch(client: SimClient, at: ReplicaId, fromRevision: Revision, dice: Random): void;
 }
 
@@ -58,28 +61,28 @@ interface SimLine extends Line {
   readonly to: ReplicaId;
 }
 
-/** What the workload says of a request. The Sender's own requests have none of it. */
+/** The workload's options and bookkeeping for a request. The Sender's internal requests have none. */
 interface Call {
   readonly token?: TokenId | undefined;
-  /** The only replica that may be asked. */
+  /** The only replica to which the request may be sent. */
   readonly only?: ReplicaId;
-  /** False when it must not be sent again once an attempt may have been applied. */
+  /** False if the request must not be retried once an attempt may have been applied. */
   readonly retrySafe?: boolean;
-  /** Errors that end it as refused. Other errors are tried again or are violations. */
+  /** The errors that complete the call as refused. Other errors are retried or are violations. */
   readonly accepts?: readonly ErrorCode[];
-  /** The highest revision that any client knew when it began. */
+  /** The highest revision that any client had seen when the call began. */
   floor?: number;
-  /** The last answer, and when its attempt was sent. */
+  /** The last response, and the send time of its attempt. */
   answered?: { readonly response: Response; readonly sentMs: number };
 }
 
-/** Probability that a client goes to another replica after a good answer. */
+/** The probability that a client switches to another replica after a successful response. */
 const RESTLESS = 0.03;
-/** The bounds never hold back an operation. */
+/** Limits so high that they never hold back an operation. */
 const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
 const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'nobody listens');
 const SESSION_DEADLINE_MS = 600_000;
-/** What the Sender's own requests are. A sign of life may come late. */
+/** The options for the Sender's internal requests. A session keep-alive may arrive late. */
 const OWN_CALL: Call = { accepts: ['KVD_SEQUENCE_FORGOTTEN'] };
 
 export class SimClient implements Caller, SenderHost<SimLine> {
@@ -87,13 +90,16 @@ export class SimClient implements Caller, SenderHost<SimLine> {
   current: SimLine | null = null;
   private readonly sender: Sender<SimLine>;
   private readonly calls = new WeakMap<Sent, Call>();
-  /** The numbers that the workload holds, by session and sequence. */
+  /** The sequence numbers that the workload holds, by session and sequence. */
   private readonly places = new Map<string, Place>();
-  /** The attempts that wait for an answer, by the id in their frame. */
+  /** The attempts awaiting a response, by the request id in their frame. */
   private readonly attempts = new Map<number, { line: SimLine; onAnswer(response: Response): void }>();
   private lastId = 0;
   private under = 0;
-  /** False: as on a machine that sleeps and does not notice it. The idle session expires, and is used after that. */
+  /**
+   * If false, the client behaves like a machine that is suspended without noticing: its idle session expires, and it
+   * then uses that session.
+   */
   private mindsSession = false;
   private waitsForSession: (() => void)[] = [];
   private nextWakeMs = Number.POSITIVE_INFINITY;
@@ -124,14 +130,14 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     for (let i = 0; i < this.plan.concurrency; i++) this.next();
   }
 
-  /** Begins nothing new. Operations under way go on to their end. */
+  /** Stops starting new operations. Operations in flight run to completion. */
   retire(): void {
     this.isRetired = true;
     this.queue.length = 0;
     this.waitsForSession = [];
   }
 
-  /** True when nothing is under way and nothing is left to do. */
+  /** True if no operations are in flight or queued. */
   get isDone(): boolean {
     return this.under === 0 && this.queue.length === 0;
   }
@@ -157,7 +163,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     });
   }
 
-  /** Begins the operations that wait for a session, or asks for one. */
+  /** Starts the operations that are waiting for a session, or opens a session first. */
   private goOn(): void {
     const { sender, clock, waitsForSession } = this;
     if (waitsForSession.length === 0) return;
@@ -166,7 +172,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     else for (const begin of waitsForSession.splice(0)) begin();
   }
 
-  /** Takes the next number of the session. Without a session the mutation has none. */
+  /** Reserves the session's next sequence number. Without a session, the mutation is not numbered. */
   number(): Numbered {
     const place = this.sender.session?.number();
     if (place === undefined) return { origin: NO_ORIGIN, settle: () => undefined };
@@ -207,7 +213,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     operation.place = place;
     this.calls.set(operation, call);
     this.sender.begin(operation);
-    // Another replica gets all that is unanswered, as when a client has lost its patience with the first.
+    // Hedging: resend all unanswered requests to another replica, as a client does when the first one is too slow.
     if (call.retrySafe !== false && this.current !== null && this.random.chance(this.plan.hedging))
       this.connect(this.random.pick(this.network.replicaIds), true);
   }
@@ -224,7 +230,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
       this.begin(next.request, plan.attemptMs, { only: answeredBy, accepts: REFUSALS }, () => undefined);
   }
 
-  // Lines
+  // Connections
 
   nextRequestId(): number {
     return ++this.lastId;
@@ -239,7 +245,7 @@ export class SimClient implements Caller, SenderHost<SimLine> {
     return false;
   }
 
-  /** Changes to any replica, unless it stays with its own. */
+  /** Switches to a random replica, or with probability `loyalty` stays with the current one. */
   private moveOn(loyalty: number): void {
     if (this.random.chance(loyalty)) return;
     this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));

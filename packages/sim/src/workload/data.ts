@@ -1,7 +1,4 @@
-/**
- * Operations of the data model: transactions, counters, a bank, compaction, and questions about what became of an
- * operation.
- */
+/** Workload operations for the data model: transactions, counters, bank transfers, compaction, and outcome queries. */
 import { type Command, encodeCommand, NO_ORIGIN, op, type Origin } from '@kvd/protocol';
 import { times } from '../run/random.js';
 import type { End } from './caller.js';
@@ -10,7 +7,7 @@ import { readBank } from './past.js';
 import { keyed, mutateOnce, type Performers, recorded, resultOf, type Task } from './requests.js';
 import { always, drawParts, type TxnParts } from './transactions.js';
 
-/** An idempotency key is forgotten an hour after its first use. Retries must be over by then. */
+/** An idempotency key expires an hour after its first use. Retries must have finished by then. */
 const KEY_SURELY_KEPT_MS = 1_200_000;
 
 const ACCEPTED = ['KVD_NOT_AN_INTEGER', 'KVD_LEASE_NOT_FOUND', 'KVD_FENCED', 'KVD_LEVEL_TOO_LOW'] as const;
@@ -58,7 +55,7 @@ export const DATA = {
     ),
 } satisfies Performers;
 
-/** Sends a transaction, sometimes with an idempotency key or a note around it, and records its revision. */
+/** Sends a transaction, sometimes wrapped in an idempotency key or a note, and records its revision. */
 function send(task: Task, parts: TxnParts, then?: End): void {
   const { caller, index, random } = task;
   const end = recorded(task, { kind: 'txn', keys: [] }, then);
@@ -74,8 +71,8 @@ function send(task: Task, parts: TxnParts, then?: End): void {
 }
 
 /**
- * Sends an increment and gives it up almost at once. Then asks what became of it, which fences it. Sometimes
- * sends it again after that, as a late duplicate.
+ * Sends an increment and abandons it almost immediately. Then queries its outcome, which fences it. Sometimes resends
+ * it afterward, as a late duplicate.
  */
 function fencedAdd({ caller, index, key, random, done }: Task): void {
   const counter = counterAt(key);

@@ -1,6 +1,6 @@
 /**
- * What a user may do right after an answer: look at what the same replica has now, or watch from now on. After a
- * compaction, ask for what is gone.
+ * Requests that a user might send immediately after a response: a stale read from the same replica, or a watch from the
+ * current revision. After a compaction, they request compacted revisions.
  */
 import {
   type GetRequest,
@@ -15,15 +15,15 @@ import { bytes, EVERYTHING_THERE_IS, keyAt } from './keys.js';
 import { scanOf } from './requests.js';
 
 export type FollowUp =
-  /** A read of what a replica has itself. */
+  /** A stale read of the replica's local state. */
   | { readonly type: 'look'; readonly request: GetRequest | HistoryRequest | ScanRequest }
-  /** `fromRevision` 0: now. */
+  /** `fromRevision` 0 means from the current revision. */
   | { readonly type: 'watch'; readonly fromRevision: Revision };
 
-/** Share of the answers that are followed up, besides all compactions. */
+/** The fraction of responses that get a follow-up. Compactions always get one. */
 const SHARE = 0.25;
 
-/** Null: nothing follows. `compactRevision`: the history up to there is gone. */
+/** Returns null for no follow-up. `compactRevision` is the revision up to which the history has been compacted. */
 export function drawFollowUp(
   random: Random,
   answered: Request,

@@ -1,7 +1,7 @@
 /**
- * A client that holds a lock. It has a lease, a key of its own under that lease, and writes that carry the
- * key's create revision as their token. At the end it revokes the lease, disappears, or sleeps past the end
- * of the lease and then writes once more, as a process that was stopped would.
+ * A workload client that holds a distributed lock. It has a lease and a key attached to that lease, and its writes
+ * carry the key's create revision as a fencing token. At the end it revokes the lease, disappears, or sleeps until the
+ * lease has expired and then writes once more, as a paused process would.
  */
 import { op } from '@kvd/protocol';
 import { work } from './jobs.js';
@@ -14,10 +14,10 @@ const GONE = ['KVD_LEASE_NOT_FOUND'] as const;
 
 export function hold(task: Task): void {
   const { caller, stream, ttlMs = 0 } = task;
-  // A holder takes long, so the client begins its next operation now.
+  // Holding a lock takes a long time, so let the client start its next operation now.
   task.done();
   const beganMs = caller.clock.nowMs;
-  // Some clients choose the id of their lease, so that they meet. Short and long ones sort differently.
+  // Some clients choose their lease id, so that ids collide. Short and long ids sort differently.
   const ids = stream('lease-id');
   const id = ids.chance(0.4) && { id: ids.pick([7n, 2n ** 62n + 1n]) };
   mutateOnce(
@@ -78,7 +78,7 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
     );
   }
 
-  /** Writes with its token for as long as the writes are accepted. */
+  /** Writes with its fencing token for as long as the writes are accepted. */
   function write(round: number): void {
     guarded((accepted) => {
       if (!accepted) isOver = true;
@@ -115,14 +115,14 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
       );
   }
 
-  /** Waits for `low` to `high` times the life of the lease. */
+  /** Waits for `low` to `high` times the lease's TTL. */
   function later(low: number, high: number, run: () => void): void {
     clock.after(ttlMs * random.between(low, high), () => {
       if (!caller.isRetired) run();
     });
   }
 
-  /** Sends a transaction. `succeeded` is null when it was refused or its fate is unknown. */
+  /** Sends a transaction. `succeeded` is null if it was rejected or its outcome is unknown. */
   function send(parts: TxnParts, then: (succeeded: boolean | null, revision: number) => void): void {
     mutateOnce(
       caller,

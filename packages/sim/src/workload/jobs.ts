@@ -1,6 +1,6 @@
 /**
- * A holder of a lease that also works on a queue: it says how many jobs it takes, hears of those that it gets, and ends,
- * fails or forgets them.
+ * A simulated queue worker, run by a lease holder: it registers its concurrency, long-polls for the jobs dispatched to
+ * it, and completes, fails or abandons them.
  */
 import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
@@ -20,13 +20,13 @@ export function work(caller: Caller, lease: number, pauseMs: number, random: Ran
   const limit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
   const schedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
   const worker = op.put(`kvd/queue/${QUEUE}/worker/${name}`, `{"room":${random.integer(1, 3)}}`, { lease });
-  // Workers of 0.4.0 and over HTTP do not report which jobs they have started.
+  // Version 0.4.0 workers and HTTP workers do not report which jobs they have started.
   const reportsStarts = random.chance(0.6);
   const startedThrough = (claim: number): TxnOperation => op.put(KEYS.of('started', name), String(claim));
   const reports = reportsStarts ? [startedThrough(0)] : [];
   send([worker, ...reports, ...random.pick([[], [], [limit], [schedule]])], () => take(0));
 
-  /** Asks for the jobs that it has got after this claim. */
+  /** Polls for the jobs dispatched to this worker after this claim. */
   function take(after: number): void {
     if (rounds-- === 0 || caller.isRetired) return;
     caller.read(

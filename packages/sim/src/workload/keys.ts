@@ -1,8 +1,8 @@
-/** The keys of the workload. EVERYTHING_THERE_IS covers all of them. */
+/** The keys that the workload uses. `EVERYTHING_THERE_IS` covers all of them. */
 import type { KeyRange } from '@kvd/protocol';
 import type { PlainRange } from '../reference/versions.js';
 
-/** The bytes of a text that has a character for each. */
+/** Converts a latin1 string, with one character per byte, to bytes. */
 export function bytes(text: string): Buffer {
   return Buffer.from(text, 'latin1');
 }
@@ -32,7 +32,7 @@ export function boxAt(index: number): string {
   return `tx${index % 4}`;
 }
 
-/** Keys that transactions delete range by range, each in a range of its own. */
+/** The number of keys that transactions remove by range deletion, each in its own range. */
 export const PLOTS = 20;
 export function plotAt(index: number): string {
   return `tz${String(index).padStart(2, '0')}`;
@@ -47,7 +47,7 @@ export function guardedBy(lock: string): string {
   return `guarded-${lock}`;
 }
 
-/** The queue whose keys are written by hand (odd-writer.ts). */
+/** The queue whose keys are written directly, bypassing the queue API (odd-writer.ts). */
 export const ODD_QUEUE = 'odd';
 
 export const EVERYTHING_THERE_IS = { from: '', to: '' } as const;

@@ -1,7 +1,7 @@
 /**
- * A client that writes what no client of kvd would: malformed, deep, large and wrongly typed values under reserved keys,
- * and as the data, results and errors of jobs. It has a queue of its own, in which it also runs jobs, so that the state
- * reads what it has written. For the reference, a field that is not what belongs there is absent.
+ * A fuzzing client that writes what no real kvd client would: malformed, deeply nested, large and wrongly typed values
+ * under reserved keys, and as the data, results and errors of jobs. It has its own queue, in which it also runs jobs,
+ * so that the state machine reads those values. The reference model treats an invalid field as absent.
  */
 import { op, QUEUE_RECORD_BYTES_MAX, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
@@ -30,7 +30,7 @@ const MALFORMED = [
 const LARGE = `"${'x'.repeat(QUEUE_RECORD_BYTES_MAX)}"`;
 
 export function performOddWriter({ caller, random, ttlMs = 0, done }: Task): void {
-  // This takes long, so the client begins its next operation now.
+  // This takes a long time, so let the client start its next operation now.
   done();
   mutateOnce(
     caller,
@@ -49,7 +49,7 @@ export function performOddWriter({ caller, random, ttlMs = 0, done }: Task): voi
     mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, REFUSALS);
   }
 
-  /** Any answer will do that can be encoded and decoded. */
+  /** Any response is acceptable, as long as it can be encoded and decoded. */
   function list(): void {
     const read = {
       type: 'jobs',
@@ -73,7 +73,7 @@ function drawOperation(random: Random, lease: number): TxnOperation {
   const worker = lease.toString(16);
   const small = drawValue(random);
   const value = bytes(random.chance(0.1) ? LARGE : small);
-  // The lease removes them again, so that the run becomes quiet.
+  // The keys are deleted when the lease expires, so that the run becomes idle.
   const put = (key: string, content: string | Uint8Array) => op.put(bytes(key), content, { lease });
   const inQueue = (...keys: readonly string[]): string => PREFIX + random.pick(keys);
   const to = random.pick(['done', 'failed', 'delayed', 'waiting']);

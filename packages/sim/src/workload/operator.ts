@@ -1,10 +1,10 @@
 /**
- * The operator of the cluster. Starts machines that are to join, and asks for changes of the members until
- * they are done or hopeless. Where the cluster does not readmit replicas with a new disk by itself, the
- * operator does. It knows who the members are and sends the same requests as kvctl.
+ * The simulated operator of the cluster. It starts the machines that are to join, and retries membership changes until
+ * they complete or cannot succeed. If the cluster does not automatically readmit replicas with a new disk, the operator
+ * does so. It knows the current membership and sends the same requests as kvctl.
  *
- * A change that it has asked for may still be done later. `prospects` says which configurations may come of
- * that, so that no disk is lost that one of them needs.
+ * A requested change may still take effect later. `prospects` returns the configurations that could result, so that no
+ * disk that one of them needs is destroyed.
  */
 import type { Configuration, Member, ReplicaId } from '@kvd/paxos';
 import {
@@ -23,14 +23,14 @@ import type { MemberAsk, Plan } from '../plan/plan.js';
 import { type Cluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';
 
-/** What the operator needs of the world. */
+/** The parts of the simulated world that the operator uses. */
 interface OperatedWorld extends Cluster {
   readonly connections: Connections;
   readonly budget: DiskBudget;
 }
 
 const OPERATOR = 999;
-/** By this time every replica has noticed that a machine died, because its connections are found dead. */
+/** Within this time, every replica detects that a machine has died, because its connections are found to be dead. */
 const NEWS_MS = 2000;
 const REFUSALS_MAX = 12;
 
@@ -38,7 +38,7 @@ interface Asked {
   readonly change: MemberChange;
   readonly deadlineMs: number;
   refusals: number;
-  /** The change may be done until then, even if the answer said otherwise. */
+  /** The change may take effect until this time, even if the response indicated otherwise. */
   lingersMs: number;
   lastAsked: ReplicaId;
   over: boolean;
@@ -47,7 +47,7 @@ interface Asked {
 export class Operator {
   readonly id = OPERATOR;
   readonly slowMs = 0;
-  /** Changes that were done, and changes that were refused to the end. */
+  /** The changes that completed, and those that were rejected on every retry. */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
   private readonly asked: Asked[] = [];
   private readonly waiting = new Map<number, Asked>();
@@ -64,11 +64,11 @@ export class Operator {
 
   ask(ask: MemberAsk): void {
     const change = this.changeFor(ask);
-    // Once nothing fails any more, no new change is wanted.
+    // No new change is requested once the calm phase has begun.
     if (change !== null) this.begin(change, this.world.plan.calmMs);
   }
 
-  /** Readmits replicas with a new disk, again and again, where the cluster does not do it by itself. */
+  /** Periodically readmits replicas that have a new disk, for clusters that do not do so automatically. */
   readmitLost(): void {
     const { world } = this;
     for (const { replicaId } of world.votes.chain.members) {
@@ -82,8 +82,8 @@ export class Operator {
   }
 
   /**
-   * Gives replicas a new disk that were told of their removal just when they were added again. Such a replica
-   * has stopped for good, but the members count it as a learner.
+   * Gives a new disk to replicas that were notified of their removal just as they were being added again. Such a
+   * replica has stopped permanently, but the configuration lists it as a learner.
    */
   returnRemoved(): void {
     const { votes, hosts, clock, plan } = this.world;
@@ -98,7 +98,7 @@ export class Operator {
     clock.after(plan.electionTimeoutMs * 2, () => this.returnRemoved());
   }
 
-  /** True when the replica is a member and runs with another disk than the members know. */
+  /** True if the replica is a member and runs with a different disk (incarnation) than the configuration lists. */
   private hasOtherDisk(id: ReplicaId): boolean {
     const { votes, hosts } = this.world;
     const host = hosts[id - 1];
@@ -162,9 +162,9 @@ export class Operator {
       clock.after(plan.electionTimeoutMs * random.between(0.3, 1.5), () => this.attempt(asked));
     };
     const drawn = random.pick(world.hosts);
-    // Never asks the same replica twice in a row: one that is joining may know no leader for a long time.
+    // Never send to the same replica twice in a row: a joining replica may have no leader for a long time.
     const host = drawn.id === asked.lastAsked ? (world.hosts[drawn.id % world.hosts.length] ?? drawn) : drawn;
-    // An operator looks first: right after a disk was lost, no voter is to be removed as well.
+    // A careful operator checks first, and does not remove a voter right after a disk was lost.
     if (!host.isUp || clock.nowMs < world.budget.lastLossMs + NEWS_MS) return again();
     asked.lastAsked = host.id;
     const timeoutMs = plan.electionTimeoutMs * 4;
@@ -202,7 +202,8 @@ export class Operator {
   }
 
   /**
-   * Compares a report about the members with what was chosen, and checks that a change said to be done is.
+   * Compares a membership report with the chosen configuration, and verifies that a change reported as complete really
+   * is.
    */
   private judge({ slot, done, members }: MembersReport): void {
     const { chain, members: rules } = this.world.votes;
@@ -220,7 +221,7 @@ export class Operator {
       );
   }
 
-  // Which changes make sense now
+  // Choosing a change that makes sense now
 
   private changeFor(ask: MemberAsk): MemberChange | null {
     if (ask.type === 'accept-quorum') return ask;
@@ -243,7 +244,7 @@ export class Operator {
     const { chain } = world.votes;
     const free = world.hosts.filter((host) => {
       if (chain.members.some(({ replicaId }) => replicaId === host.id)) return false;
-      // A removed replica that does not know of its removal yet may still be needed.
+      // A removed replica that has not yet learned of its removal may still be needed.
       return !host.isInstalled || host.isRemoved || !chain.everNamed(host.identity);
     });
     const host = free.find(({ id }) => id === preferred) ?? free[0];

@@ -1,4 +1,7 @@
-/** Reads of the past and of ranges, page by page. Every answer is judged as it arrives (judges/answers.ts). */
+/**
+ * Workload operations for historical reads and paginated range reads. Every response is checked as it arrives
+ * (judges/answers.ts).
+ */
 import {
   type Consistency,
   type ErrorCode,
@@ -12,10 +15,10 @@ import type { Caller } from './caller.js';
 import { BANK, bytes, bytesOf, EVERYTHING_THERE_IS, keyAt } from './keys.js';
 import { type Performers, scanOf, type Task } from './requests.js';
 
-/** Errors that are true answers to a read of the past. */
+/** The errors that are legitimate responses to a historical read. */
 export const REFUSALS: readonly ErrorCode[] = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'];
 const PAGES_MAX = 12;
-/** Reads what the replica itself has, whatever the others have. */
+/** A stale read of the replica's local state, regardless of the other replicas. */
 const OWN = { consistency: 'stale', limit: 0 } as const;
 
 export const PAST = {
@@ -53,7 +56,7 @@ export const PAST = {
     const { timeoutMs, consistency } = drawPast(task);
     task.caller.read({ type: 'leases', timeoutMs, consistency, lease: 0, after: 0 }, task.done);
   },
-  // Reads everything that one replica has, of the present and of the past.
+  // Reads everything that one replica has, both current and historical.
   audit: ({ caller, done }) => {
     const { reference, floor } = caller.ledger;
     const all = EVERYTHING_THERE_IS;
@@ -61,7 +64,7 @@ export const PAST = {
     historyOn(caller, all, OWN, 0, () =>
       scanOn(caller, all, OWN, oldest, () =>
         scanOn(caller, all, OWN, Math.floor((oldest + floor) / 2), () => {
-          // What is kept of the keys after those of programs may go back further.
+          // The keys that sort after the system keyspace may retain a longer history.
           const [, others] = OTHER_KEYS;
           const { compactRevision } = reference;
           historyOn(caller, others, OWN, 0, () => scanOn(caller, others, OWN, compactRevision, done));
@@ -71,7 +74,7 @@ export const PAST = {
   },
 } satisfies Performers;
 
-/** Draws a revision, seldom one of the future, and how to read it. */
+/** Picks a revision, occasionally a future one, and a consistency level. */
 function drawPast({ caller, random }: Task): {
   readonly revision: number;
   readonly consistency: Consistency;
@@ -86,7 +89,7 @@ function drawPast({ caller, random }: Task): {
   };
 }
 
-/** Reads and judges the balances at a revision; 0 is the present one. Passes null when they could not be read. */
+/** Reads and checks the balances at a revision; 0 means the current one. Passes null if they could not be read. */
 export function readBank(
   caller: Caller,
   revision: number,

@@ -1,4 +1,7 @@
-/** Performs an operation of the plan. Those on single keys and ranges are here. No value is written twice. */
+/**
+ * Dispatches each operation of the plan to its implementation. The operations on single keys and ranges are implemented
+ * here. No value is written twice.
+ */
 import { NO_ORIGIN } from '@kvd/protocol';
 import type { Operation, OperationKind } from '../plan/plan.js';
 import type { PlainRange } from '../reference/versions.js';

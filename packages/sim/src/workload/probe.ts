@@ -1,4 +1,4 @@
-/** The probe at the end of a run: one client for each member, with keys and indices of its own. */
+/** The liveness probe at the end of a run: one client for each member, with its own keys and operation indices. */
 import type { ReplicaId } from '@kvd/paxos';
 import type { ClientPlan, Operation, OperationKind, Plan } from '../plan/plan.js';
 
@@ -8,11 +8,10 @@ const PROBE_INDEX = 1_000_000;
 
 export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
   return {
-    // A write whose slot comes with a snapshot is answered as unknown. In a session it can be sent again.
+    // A write whose slot arrives in a snapshot gets an unknown outcome. With a session, it can be retried.
     session: true,
     concurrency: 1,
-    // With one command in a slot and one slot under way, the retries of other clients can fill the queue for
-    // a while.
+    // With one command per slot and one slot in flight, other clients' retries can fill the queue for a while.
     attemptMs: 4000 + electionTimeoutMs,
     deadlineMs: endMs,
     backoffMs: 40,
@@ -23,8 +22,8 @@ export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
 }
 
 /**
- * Draws a write, a read and writes to a share of all keys. Together the probes write every key, so every
- * replica has to read what it holds of it. A witness is not asked for an audit, because it holds no data.
+ * Generates a write, a read, and writes to a subset of the keys. Together the probes write every key, which forces
+ * every replica to read its stored record of each. A witness is not audited, because it holds no data.
  */
 export function probeOf(
   plan: Plan,

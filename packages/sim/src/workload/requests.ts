@@ -1,4 +1,4 @@
-/** What all operations of the workload share: how they ask, and how they read answers. */
+/** Helpers that all workload operations share, for sending requests and reading responses. */
 import {
   type Command,
   type CommandResult,
@@ -18,18 +18,20 @@ import { bytes, bytesOf } from './keys.js';
 /** An operation of the plan that a client performs. */
 export interface Task extends Operation {
   readonly caller: Caller;
-  /** Its place in the plan. */
+  /** Its index in the plan. */
   readonly index: number;
   readonly random: Random;
-  /** Makes another random stream. What is drawn from it leaves the other draws of a seed as they are. */
+  /** Creates a separate random stream. Drawing from it does not affect the seed's other draws. */
   readonly stream: (name: string) => Random;
-  /** Says that the client may begin its next operation. */
+  /** Signals that the client may start its next operation. */
   readonly done: () => void;
 }
 
 export type Performers = Record<string, (task: Task) => void>;
 
-/** Sends a mutation under the next number of the client's session. Without a session it is never sent twice. */
+/**
+ * Sends a mutation with the next sequence number of the client's session. Without a session, it is never sent twice.
+ */
 export function mutateOnce(
   caller: Caller,
   command: (origin: Origin) => Command,
@@ -43,12 +45,15 @@ export function mutateOnce(
   });
 }
 
-/** Puts a command under an idempotency key. It is done once, however often it is sent. */
+/** Wraps a command in an idempotency key, so that it is applied once however often it is sent. */
 export function keyed(key: string, command: Command): Command {
   return { type: 'keyed', idempotencyKey: bytes(key), command: encodeCommand(command) };
 }
 
-/** Records in the history that an operation begins. Returns an End that records its end, and then calls `end`. */
+/**
+ * Records an operation's invocation in the history. Returns a callback that records its completion and then calls
+ * `end`.
+ */
 export function recorded({ caller, index, done }: Task, asked: Asked, end: End = done): End {
   const ended = caller.history.begin(index, caller.id, asked);
   return (outcome, response, sentMs) => {
@@ -67,7 +72,7 @@ export function resultOf<Type extends CommandResult['type']>(
     : null;
 }
 
-/** Asks for a whole range at a revision; 0 is the present one. */
+/** Builds a scan of a whole range at a revision; 0 means the current one. */
 export function scanOf(
   range: PlainRange,
   revision: number,

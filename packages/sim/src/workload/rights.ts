@@ -1,6 +1,7 @@
 /**
- * The life of a token: an admin makes it, a guest uses it, the admin revokes it. Each step begins when the one
- * before was acknowledged, so everybody has to know of it by then, whoever leads.
+ * The authorization workload, which runs through a token's lifecycle: an admin creates it, a guest uses it, and the
+ * admin revokes it. Each step starts after the previous one was acknowledged, so that step must be in effect on every
+ * replica, whichever is the leader.
  */
 import { type Command, NO_ORIGIN, tokenIdOf } from '@kvd/protocol';
 import { safety } from '../judges/violation.js';
@@ -28,7 +29,7 @@ export function performRights(task: Task): void {
       { token },
     );
   };
-  /** Goes on when the step was acknowledged. */
+  /** Continues if the step was acknowledged. */
   const then =
     (next: () => void): End =>
     (outcome) =>
@@ -58,7 +59,9 @@ export function performRights(task: Task): void {
       token,
     );
   const writeAfter = (): void => put(`${PREFIX}b`, mustFail('wrote with a revoked token', readAfter));
-  /** Some of the writes come after the revocation in the log, where the reference knows what they may do. */
+  /**
+   * Some of the writes follow the revocation in the log, where the reference model checks whether they are authorized.
+   */
   const revokeWhileUsed = (): void => {
     let open = WRITES_MEANWHILE;
     let next = done;

@@ -1,7 +1,8 @@
 /**
- * A tenant: a token with a quota. It writes keys, journal entries and jobs until it is refused, and deletes some again.
- * Tenants overwrite each other's keys, while an admin changes their quotas and permissions. The reference
- * (plain-quotas.ts) knows which writes must be refused, and how much each token uses after each slot.
+ * The quota workload. A tenant is a token with a quota: it writes keys, journal entries and jobs until it is rejected,
+ * and deletes some of them again. Tenants overwrite each other's keys while an admin changes their quotas and
+ * permissions. The reference model (plain-quotas.ts) determines which writes must be rejected, and each token's usage
+ * after each slot.
  */
 import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
@@ -23,7 +24,7 @@ const REFUSALS = [
 ] as const;
 
 export function performTenant({ caller, index, random, ttlMs = 0, done }: Task): void {
-  // A tenant takes long, so the client begins its next operation now.
+  // A tenant runs for a long time, so let the client start its next operation now.
   done();
   const origin = NO_ORIGIN;
   const name = `tenant-${index}`;
@@ -69,7 +70,7 @@ function drawQuota(random: Random) {
   return { maxKeys: random.pick([0, 2, 4, 8]), maxBytes: random.pick([0, 150, 400, 900]), rateBytes: 0 };
 }
 
-/** Another quota, or other permissions: fewer prefixes, or only a part of one. */
+/** Generates a change of the quota or of the permissions: fewer prefixes, or only part of one. */
 function drawChange(random: Random, name: string): Command {
   const [origin, limits] = [NO_ORIGIN, { endsMs: null, rate: null }];
   if (random.chance(0.5)) return { type: 'token-limit', origin, name, limits, quota: drawQuota(random) };
@@ -77,7 +78,7 @@ function drawChange(random: Random, name: string): Command {
   return { type: 'token-update', origin, name, rights: { admin: false, grants, ...limits } };
 }
 
-/** `unique` is in no other write of the run, so that the judge of journals can tell entries apart. */
+/** `unique` appears in no other write of the run, so that the journal checker can distinguish entries. */
 function drawWrite(random: Random, unique: string, lease: number): Command {
   const origin = NO_ORIGIN;
   const key = `${random.pick(['own', 'shared', 'shared'])}/${random.integer(0, 4)}`;

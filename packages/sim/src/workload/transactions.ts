@@ -1,4 +1,7 @@
-/** Draws transactions: a few compares and operations on a few keys. If one of them fails, none may take effect. */
+/**
+ * Generates random transactions: a few compares and operations on a few keys. If one operation fails, none may take
+ * effect.
+ */
 import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
 import { boxAt, bytes, bytesOf, PLOTS, plotAt } from './keys.js';
@@ -8,7 +11,7 @@ export type TxnParts = Omit<TxnCommand, 'type' | 'origin'>;
 
 const COMPARISONS = ['=', '!=', '<', '>'] as const;
 
-/** A transaction that compares nothing. */
+/** An unconditional transaction, without compares. */
 export function always(...success: readonly TxnOperation[]): TxnParts {
   return { compares: [], success, failure: [] };
 }
@@ -58,7 +61,9 @@ function drawRanges(random: Random): RangeCompare[] {
   return [{ ...range, target, comparison, number: random.pick([1, 2, 3]) }];
 }
 
-/** Sometimes adds deletions of many ranges, often more than older members understand, or puts some of the keys in them. */
+/**
+ * Sometimes adds many range deletions, often more than older members support, or puts some of the keys in those ranges.
+ */
 function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
   if (random.chance(0.6)) return parts;
   const { ranges, success, failure } = parts;
@@ -88,7 +93,7 @@ function withEntries(random: Random, parts: TxnParts, index: number): TxnParts {
   const entries = random.chance(0.3)
     ? [op.deleteRange({ prefix: 'kvd/' })]
     : times(random.integer(1, 3), (i) => drawEntry(random, `${index}.${i}`));
-  // Other operations are often refused, and these with them.
+  // The other operations are often rejected, which would reject these too.
   if (random.chance(0.5)) return always(...entries);
   return { ...parts, success: [...parts.success, ...entries], failure: [...parts.failure, ...entries] };
 }

@@ -1,8 +1,8 @@
 /**
- * A watcher of a range. One replica tells it of events until that replica dies, ends the watch, or the
- * watcher moves on. Then another continues from the same revision. Sometimes the watcher reads slowly. It
- * compares everything with the reference: all events of its range, in order, each once, and each batch must
- * name the one before.
+ * A simulated watcher of a key range. It receives events from one replica until that replica dies or ends the watch, or
+ * the watcher switches replicas, and then resumes from the same revision on another. Sometimes it reads slowly. It
+ * checks everything against the reference model: it must receive all events of its range, in order and exactly once,
+ * and each batch must name its predecessor.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -21,17 +21,17 @@ import type { Cluster } from '../run/cluster.js';
 import { Random } from '../run/random.js';
 import { BANK, bytesOf, EVERYTHING_THERE_IS, keyAt } from './keys.js';
 
-/** What the watchers need of the world. */
+/** The parts of the simulated world that watchers use. */
 interface WatchedWorld extends Cluster {
   readonly connections: Connections;
 }
 
-/** The length of a short watch, in election time-outs. */
+/** The duration of a short watch, in election timeouts. */
 const LASTS_ELECTIONS = 3;
-/** The watches of a client are numbered from here on, so that the trace tells them from the plan's. */
+/** Clients' watches are numbered from this id, so that the trace distinguishes them from the plan's watchers. */
 const OF_CLIENTS = 100;
 
-/** Makes the watchers of the plan. */
+/** Creates the plan's watchers. */
 export function createWatchers(world: WatchedWorld): SimWatcher[] {
   return world.plan.operations
     .filter(({ kind }) => kind === 'watch')
@@ -46,7 +46,7 @@ export function createWatchers(world: WatchedWorld): SimWatcher[] {
       const random = own.fork('dice');
       const watcher = new SimWatcher(id, range, world, random);
       world.clock.at(atMs, () => {
-        // Begins now, at the first revision, or at one that may not exist yet.
+        // Start at the current revision, at the first one, or at one that may not exist yet.
         const { revision } = world.reference;
         watcher.start(random.pick([0, 1, Math.max(1, revision - 5), revision + 2]));
       });
@@ -54,7 +54,7 @@ export function createWatchers(world: WatchedWorld): SimWatcher[] {
     });
 }
 
-/** Watches everything from this revision on (0: now), beginning at this replica, and stops after a while. */
+/** Watches all keys from this revision (0: the current one), initially at this replica, and stops after a while. */
 export function watchForAWhile(
   world: WatchedWorld,
   client: number,
@@ -68,16 +68,16 @@ export function watchForAWhile(
 }
 
 export class SimWatcher {
-  /** The first revision that it has not been told yet. 0: the first replica says where to begin. */
+  /** The first revision that it has not received yet. 0 means that the first replica determines the start revision. */
   next = 0;
   private readonly withPrevious: boolean;
   private readonly movesMs: number;
   private readonly reconnectMs: number;
   private link: WatchLink | null = null;
   private watchId = 0;
-  /** The revision that the next batch has to name as the one before. Null until the watch is created. */
+  /** The revision that the next batch must name as its predecessor. Null until the watch is created. */
   private previous: number | null = null;
-  /** The last batch ended within revision `next`; this many events of it have come. */
+  /** If the last batch ended in the middle of revision `next`, the number of that revision's events received so far. */
   private partial = 0;
   private isOver = false;
 
@@ -93,20 +93,20 @@ export class SimWatcher {
     this.reconnectMs = electionTimeoutMs / 8;
   }
 
-  /** Begins at this revision; 0: now. `first` is the replica to ask first. Absent: any. */
+  /** Starts at this revision; 0 means the current one. `first` is the replica to connect to first (default: any). */
   start(revision: Revision, first?: ReplicaId): void {
     this.next = revision;
     this.connect(first);
     this.moveLater();
   }
 
-  /** Watches no more. */
+  /** Stops watching. */
   end(): void {
     this.isOver = true;
     this.drop();
   }
 
-  /** True when it has been told everything that the reference has for it. */
+  /** True if it has received every event that the reference model has for it. */
   get hasCaughtUp(): boolean {
     return this.next === 0 || this.expected(this.world.reference.revision).length <= this.partial;
   }
@@ -232,7 +232,7 @@ export class SimWatcher {
     this.connectLater();
   }
 
-  /** The events that it has to be told, from revision `next` through `through`. */
+  /** The events that it must receive, from revision `next` through `through`. */
   private expected(through: number): string[] {
     return this.world.reference.versions
       .events(this.range, this.next, through)

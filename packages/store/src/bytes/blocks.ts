@@ -1,9 +1,9 @@
 /**
- * The blocks that backups and archived logs are made of:
+ * Checksummed block framing for backups and archived logs:
  *
  *     kind (1) | length of the body (4) | CRC-32 of kind, length and body (4) | body
  *
- * The checksum shows damage before the length or the body of a block is used. Numbers are big-endian.
+ * The checksum detects corruption before the length or the body of a block is used. Numbers are big-endian.
  */
 import { crc32 } from 'node:zlib';
 import { U53_BYTES, writeU53 } from './bytes.js';
@@ -26,33 +26,33 @@ export function blockOf(kind: number, body: Uint8Array): Buffer {
 export interface Block {
   readonly kind: number;
   readonly body: Buffer;
-  /** All of it, with its header. */
+  /** The entire block, including its header. */
   readonly bytes: Buffer;
 }
 
-/** A kind of file that is made of blocks. */
+/** A file format that consists of blocks. */
 export interface BlockFile {
-  /** What it begins with. */
+  /** The magic bytes at the start of the file. */
   readonly magic: Buffer;
-  /** The error for a file that does not. */
+  /** Creates the error for a file that lacks the magic bytes. */
   readonly foreign: () => Error;
   readonly damaged: (why: string) => Error;
 }
 
-/** Checks one whole block. */
+/** Verifies the checksum of a complete block and parses it. */
 export function openBlock(bytes: Buffer, { damaged }: BlockFile): Block {
   const body = bytes.subarray(BLOCK_HEADER_BYTES);
   if (bytes.readUInt32BE(CRC_OFFSET) !== crcOf(bytes, body)) throw damaged('a block fails its checksum');
   return { kind: bytes.readUInt8(0), body, bytes };
 }
 
-/** Cuts the bytes of a file into blocks as they arrive. It keeps at most one block in memory. */
+/** A streaming parser that splits a file into blocks. It keeps at most one block in memory. */
 export class BlockReader {
   hasMagic = false;
-  /** How many bytes belong to no whole block yet. */
+  /** Number of buffered bytes that do not yet form a complete block. */
   pendingBytes = 0;
   #pending: Buffer[] = [];
-  /** How many must have arrived before anything can be read. */
+  /** Number of bytes that must be buffered before parsing can continue. */
   #wanted: number;
 
   constructor(private readonly file: BlockFile) {
@@ -80,7 +80,7 @@ export class BlockReader {
   }
 }
 
-/** The body of a last block: numbers of 8 bytes each, and a SHA-256. */
+/** Encodes the body of a file's final block: 8-byte numbers followed by a SHA-256. */
 export function endBodyOf(numbers: readonly number[], sha256: Buffer): Buffer {
   const bytes = Buffer.alloc(numbers.length * U53_BYTES);
   for (const [i, number] of numbers.entries()) writeU53(bytes, number, i * U53_BYTES);

@@ -1,4 +1,4 @@
-/** Numbers, keys and their order as bytes. */
+/** Order-preserving byte encodings of numbers and keys. */
 
 const TWO_TO_32 = 2 ** 32;
 const ZERO = Buffer.of(0);
@@ -6,7 +6,7 @@ const ZERO = Buffer.of(0);
 /** Width of a number in keys and records. */
 export const U53_BYTES = 8;
 
-/** Writes an integer up to 2^53 - 1, big-endian, so that byte order is number order. */
+/** Writes an integer up to 2^53 - 1, big-endian, so that byte order matches numeric order. */
 export function writeU53(into: Buffer, value: number, offset: number): void {
   into.writeUInt32BE(Math.floor(value / TWO_TO_32), offset);
   into.writeUInt32BE(value >>> 0, offset + 4);
@@ -16,12 +16,12 @@ export function readU53(from: Buffer, offset: number): number {
   return from.readUInt32BE(offset) * TWO_TO_32 + from.readUInt32BE(offset + 4);
 }
 
-/** A Buffer on the same memory. */
+/** Returns a Buffer that shares the same memory. */
 export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
-/** A key as a string with one character a byte. Strings sort as the bytes do. */
+/** Converts a key to a key string, with one character per byte. Key strings sort in byte order. */
 export function keyText(bytes: Uint8Array): string {
   return asBuffer(bytes).toString('latin1', 0, bytes.length);
 }
@@ -30,7 +30,7 @@ export function keyBytes(text: string): Buffer {
   return Buffer.from(text, 'latin1');
 }
 
-/** `prefix` followed by a number, so that keys sort as the numbers do. */
+/** `prefix` followed by a number, encoded so that the keys sort in numeric order. */
 export function numberKey(prefix: string, value: number): Buffer {
   const key = Buffer.allocUnsafe(prefix.length + U53_BYTES);
   key.write(prefix, 0, 'latin1');
@@ -43,7 +43,7 @@ export function keyAfter(key: Uint8Array): Buffer {
   return Buffer.concat([key, ZERO]);
 }
 
-/** The index of the first key that is not below `key`. `sorted` is in the order of compareText. */
+/** Binary search for the index of the first key that is not less than `key`. `sorted` is ordered by compareText. */
 export function placeIn(sorted: readonly string[], key: string): number {
   let low = 0;
   let high = sorted.length;
@@ -60,19 +60,19 @@ export function compareText(a: string, b: string): number {
   return a < b ? -1 : 1;
 }
 
-// Copies of many small records in a few large buffers, which are used again after clear().
+// An arena allocator: copies many small records into a few large buffers, which are reused after clear().
 
 const CHUNK_BYTES = 256 * 1024;
-/** Buffers that clear() keeps. */
+/** Maximum number of buffers that clear() retains. */
 const KEPT_CHUNKS_MAX = 16;
 
 export class ByteArena {
   private chunks: Buffer[] = [];
-  /** Index of the buffer that is being filled, and how many of its bytes are taken. */
+  /** Index of the buffer being filled, and the number of bytes used in it. */
   private current = -1;
   private used = CHUNK_BYTES;
 
-  /** Copies the bytes and returns their place, which is valid until clear(). */
+  /** Copies the bytes and returns their offset in the arena, which is valid until clear(). */
   add(bytes: Uint8Array): number {
     if (this.used + bytes.length > CHUNK_BYTES) this.nextChunk(bytes.length);
     const place = this.current * CHUNK_BYTES + this.used;
@@ -81,7 +81,7 @@ export class ByteArena {
     return place;
   }
 
-  /** The bytes at a place, without a copy. Not to be used after clear(). */
+  /** Returns the bytes at an offset without copying them. Must not be used after clear(). */
   view(place: number, length: number): Buffer {
     const offset = place % CHUNK_BYTES;
     const chunk = this.chunks[(place - offset) / CHUNK_BYTES] as Buffer;

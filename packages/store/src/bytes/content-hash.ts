@@ -1,9 +1,9 @@
 /**
- * Hashes of the state (ARCHITECTURE, "The state"; S12). They find differences and damage, not attacks.
+ * Hashes of the state (ARCHITECTURE, "The state"; S12). They detect divergence and corruption, and are not
+ * cryptographic.
  *
- * The content hash is the sum of the hashes of all records: it does not depend on their order, and a change
- * of one record is cheap to follow. The running hash is a chain over the slots. Both are two halves of 32
- * bits.
+ * The content hash is the sum of the hashes of all records, so it is independent of their order and cheap to update
+ * when one record changes. The running hash is a hash chain over the slots. Both consist of two 32-bit halves.
  */
 import { crc32 } from 'node:zlib';
 import { sealedCrc } from './sealed.js';
@@ -38,7 +38,7 @@ export class Hash64 {
     this.b = (this.b - b) >>> 0;
   }
 
-  /** Chains a number up to 2^53 - 1. */
+  /** Mixes an integer up to 2^53 - 1 into the hash chain. */
   mix(value: number): void {
     const high = Math.floor(value / TWO_TO_32);
     this.a = mixA(mixA(this.a, value), high) >>> 0;
@@ -59,13 +59,13 @@ export class Hash64 {
   }
 }
 
-/** One round of the first half. From one state, different values always give different results. */
+/** One mixing round for the first half. For a given state, different values always give different results. */
 export function mixA(state: number, value: number): number {
   const h = Math.imul(state ^ value, 0x9e3779b1);
   return h ^ (h >>> 15);
 }
 
-/** One round of the second half. */
+/** One mixing round for the second half. */
 export function mixB(state: number, value: number): number {
   const h = Math.imul(state ^ value, 0x85ebca77);
   return h ^ (h >>> 13);
@@ -79,7 +79,7 @@ export function recordHash(key: Buffer, body: Uint8Array): Hash64 {
   return hash;
 }
 
-/** Adds a record, as it is on this disk, to a hash over records. */
+/** Adds a sealed record, as stored on this replica's disk, to a hash over records. */
 export function addSealed(hash: Hash64, record: Buffer): void {
   const crc = sealedCrc(record);
   hash.addHalves(crc, mixB(crc, record.length) >>> 0);

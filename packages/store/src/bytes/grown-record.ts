@@ -1,17 +1,17 @@
 import { type Codec, codec, type Fields, fields } from '@kvd/protocol';
 
-/** Fields that were added to a record once more. */
+/** A second set of fields that was appended to a record's schema. */
 interface Growth<Before extends object, More extends object> {
   readonly added: Fields<More>;
-  /** The values for records that lack them. */
+  /** Default values for records that lack these fields. */
   readonly older: (record: Before) => More;
-  /** True for a value that is written without them. */
+  /** True if the record is encoded without these fields. */
   readonly isOlder: (record: Before & More) => boolean;
 }
 
 /**
- * A record to which fields were added. Records that lack them are read with the values that `older` gives.
- * If `isOlder` is true for a value, it is written without them.
+ * A codec for a record whose schema was extended with more fields. Records that lack them are decoded with the defaults
+ * that `older` returns. A record for which `isOlder` is true is encoded without them.
  */
 export function grownRecord<First extends object, Added extends object, More extends object = object>(
   what: string,
@@ -22,11 +22,11 @@ export function grownRecord<First extends object, Added extends object, More ext
   then?: Growth<First & Added, More>,
 ): Codec<First & Added & More> {
   type Whole = First & Added & More;
-  // Each stage writes and reads its own fields of the whole.
+  // Each stage of the schema encodes and decodes only its own fields.
   const tables: readonly object[] = [first, added, ...(then === undefined ? [] : [then.added])];
   const stages = tables.map((table) => fields(table as Fields<Whole>));
   const widths = stages.map((_, i) => stages.slice(0, i + 1).reduce((sum, { width }) => sum + width, 0));
-  /** How many stages a value is written with. */
+  /** Number of stages that a record is encoded with. */
   const stagesOf = (record: Whole): number => {
     if (then !== undefined && !then.isOlder(record)) return 3;
     return isOlder(record) ? 1 : 2;

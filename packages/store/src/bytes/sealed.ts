@@ -1,11 +1,10 @@
 /**
- * The envelope of every record of the log, and of every record of the state except those of keys, which have
+ * The checksummed envelope ("seal") of all log records and of all state records except key-value records, which have
  * their own checksum (kv-record.ts):
  *
  *     version (1 byte) | CRC-32 (4) | number of the marker it was written with (8) | body
  *
- * The CRC covers the key, the marker's number and the body, so a record under another record's key is noticed
- * too.
+ * The CRC covers the key, the marker number and the body, so it also detects a record stored under the wrong key.
  */
 import { type Codec, decodeAs } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
@@ -28,7 +27,7 @@ interface Sealed {
   readonly crc: number;
 }
 
-/** Makes a record; copies `body`. */
+/** Creates a sealed record. Copies `body`. */
 export function seal(key: Buffer, marker: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + body.length);
   record.writeUInt8(VERSION, 0);
@@ -38,7 +37,7 @@ export function seal(key: Buffer, marker: number, body: Uint8Array): Buffer {
   return record;
 }
 
-/** Makes a record whose body is a number followed by `body`. */
+/** Creates a sealed record whose body is a number followed by `body`. */
 export function sealNumbered(key: Buffer, marker: number, number: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + U53_BYTES + body.length);
   record.writeUInt8(VERSION, 0);
@@ -80,7 +79,7 @@ export function decodeRecord<T>(key: Buffer, body: Uint8Array, of: Codec<T>): T 
   return decodeBody(key, body, (bytes) => decodeAs(of, bytes, 'record'));
 }
 
-/** A key for messages: its printable start, or hex. */
+/** Formats a key for error messages: its first bytes as text if they are printable, otherwise as hex. */
 export function nameOf(key: Uint8Array): string {
   const buffer = asBuffer(key);
   const text = buffer.toString('latin1', 0, Math.min(buffer.length, 40));
@@ -89,7 +88,7 @@ export function nameOf(key: Uint8Array): string {
     : `0x${buffer.toString('hex', 0, Math.min(buffer.length, 40))}`;
 }
 
-/** Records live only until they are written, so many share one allocation. It is never reused. */
+/** Slab allocation: records live only until they are written, so many share one buffer. A slab is never reused. */
 function allocate(bytes: number): Buffer {
   if (bytes > SLAB_BYTES / 8) return Buffer.allocUnsafe(bytes);
   if (slabUsed + bytes > SLAB_BYTES) {

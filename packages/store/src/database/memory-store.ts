@@ -1,8 +1,8 @@
 /**
- * An ordered store in memory, for tests and the simulator. MemoryContent is the disk: it survives crashes,
- * and tests can damage it. MemoryStore is one process's open handle on it.
+ * An in-memory ordered store with fault injection, for tests and the simulator. MemoryContent models the disk: it
+ * survives crashes, and tests can corrupt it. MemoryStore is one process's open handle on it.
  *
- * It has no clock and no randomness. A write that is not completed when the process crashes is lost.
+ * It uses no clock and no randomness. A write that has not completed when the process crashes is lost.
  */
 import type { Done } from '@kvd/replica';
 import { keyBytes, keyText, placeIn } from '../bytes/bytes.js';
@@ -21,12 +21,12 @@ import {
   writePages,
 } from './ordered-store.js';
 
-/** Calls `task` when a read or write completes. Writes must complete in their order. */
+/** Calls `task` when a read or write completes. Writes must complete in the order in which they were issued. */
 export type Schedule = (task: () => void, kind: 'read' | 'write') => void;
 
 export const scheduleMicrotask: Schedule = (task) => queueMicrotask(task);
 
-/** The most batches that loseTail can take back. */
+/** Maximum number of batches that loseTail can undo. */
 const UNDO_MAX = 64;
 
 interface Undo {
@@ -35,8 +35,8 @@ interface Undo {
 }
 
 /**
- * Which writes fail: the next one (`once`), or all until heal() (`always`). `once-written` reports a failure,
- * but the write is on the disk all the same, as after a failed sync.
+ * Which writes fail: the next one (`once`), or all until heal() (`always`). `once-written` reports a failure although
+ * the write reaches the disk, as after a failed fsync.
  */
 export type FailingWrites = 'once' | 'once-written' | 'always';
 
@@ -45,15 +45,15 @@ interface WriteFault {
   readonly extent: FailingWrites;
 }
 
-/** The content of a disk, and its faults. */
+/** The content of a simulated disk, and its injected faults. */
 export class MemoryContent {
   private readonly pairs = new Map<string, Pair>();
   /** The keys in order. */
   private readonly order: string[] = [];
   private readonly undo: Undo[][] = [];
-  /** Readers that still show earlier content. */
+  /** Snapshots of open readers, which still see earlier content. */
   private readonly views = new Set<View>();
-  /** True from a write that was refused for good until the disk is healed. */
+  /** True from the time a write fails with a persistent fault until the disk is healed. */
   isRefusing = false;
   private writeFault: WriteFault | null = null;
   private readFault: Error | null = null;
@@ -72,7 +72,7 @@ export class MemoryContent {
     if (this.readFault !== null) throw this.readFault;
   }
 
-  /** All keys in order, so that a simulator can pick one to damage. */
+  /** All keys in order, so that a simulator can pick one to corrupt. */
   keys(): Buffer[] {
     return this.order.map((key) => keyBytes(key));
   }
@@ -93,7 +93,7 @@ export class MemoryContent {
     this.put(keyText(key), undefined);
   }
 
-  /** Takes back the last synced batches, 64 at most, like a disk that lied about a sync. */
+  /** Undoes the last synced batches, at most 64, like a disk that acknowledged an fsync without persisting the data. */
   loseTail(batches: number): void {
     for (let i = 0; i < batches; i += 1) {
       const undo = this.undo.pop();
@@ -116,7 +116,7 @@ export class MemoryContent {
     this.readFault = null;
   }
 
-  /** An independent copy, as of a copied directory. */
+  /** An independent copy, as if the directory had been copied. */
   clone(): MemoryContent {
     const copy = new MemoryContent();
     for (const [key, pair] of this.pairs) copy.put(key, pair);
@@ -137,7 +137,7 @@ export class MemoryContent {
     return fault;
   }
 
-  /** Applies a batch at once. */
+  /** Applies a batch atomically. */
   apply(ops: readonly StoreOp[]): void {
     const undo: Undo[] = [];
     for (const { key, value } of ops) {
@@ -149,7 +149,7 @@ export class MemoryContent {
     if (this.undo.length > UNDO_MAX) this.undo.shift();
   }
 
-  /** A view of the present content, which stays the same until it is closed. */
+  /** Opens a snapshot of the current content, which does not change until it is closed. */
   openView(): View {
     const view = new View((key) => this.pairs.get(key));
     this.views.add(view);
@@ -160,7 +160,7 @@ export class MemoryContent {
     this.views.delete(view);
   }
 
-  /** The present pairs of a range. */
+  /** The current key-value pairs in a range. */
   slice({ gte, lt, reverse = false }: KeyRange): Pair[] {
     this.assertReadable();
     const pairs: Pair[] = [];
@@ -185,10 +185,7 @@ export class MemoryContent {
   }
 }
 
-/**
- * A reader of the content as it was when the reader was made. It keeps the old values of what changes since
- * then.
- */
+/** A copy-on-write snapshot of the content. It saves the old value of each key that changes after its creation. */
 class View {
   private readonly before = new Map<string, Pair | undefined>();
 
@@ -210,7 +207,7 @@ export class MemoryStore implements CompactableStore {
   private readonly views = new Set<View>();
   /** The first failed write since the store was opened. Later ones fail too (level-store.ts). */
   private failure: Error | null = null;
-  /** Number of closes. Readers made before a close fail after it. */
+  /** Number of times the store was closed. A reader fails once the store was closed after its creation. */
   closings = 0;
 
   constructor(content: MemoryContent, schedule: Schedule = scheduleMicrotask) {
@@ -218,7 +215,7 @@ export class MemoryStore implements CompactableStore {
     this.schedule = schedule;
   }
 
-  /** Ends the process: nothing under way completes, and no callback is called any more. */
+  /** Simulates a process crash: operations in flight never complete, and no more callbacks are called. */
   crash(): void {
     this.state = 'crashed';
     for (const view of this.views) this.content.closeView(view);
@@ -274,7 +271,7 @@ export class MemoryStore implements CompactableStore {
 
   sweep(): void {}
 
-  /** Removed records take no room in memory. */
+  /** Deleted records take no space in memory. */
   bytes(_range: KeyRange | null, done: Done<number>): void {
     this.later('read', () => done(null, 0));
   }
@@ -303,14 +300,17 @@ export class MemoryStore implements CompactableStore {
     });
   }
 
-  /** Runs `task` when the schedule says so, unless the process crashed before. */
+  /** Runs `task` when the scheduler calls it, unless the process has crashed by then. */
   later(kind: 'read' | 'write', task: () => void): void {
     this.schedule(() => {
       if (this.state !== 'crashed') task();
     }, kind);
   }
 
-  /** A record as a reader sees it. @throws StoreError */
+  /**
+   * Reads a record from a reader's snapshot.
+   * @throws StoreError
+   */
   getIn(view: View, key: Buffer): Buffer | undefined {
     this.assertOpen();
     this.content.assertReadable();

@@ -1,10 +1,10 @@
-/** Merges several readers into one. Each of them must already be in the order of the places. */
+/** A k-way merge of several range readers into one. Each input must already be ordered by the sort key. */
 import type { Done } from '@kvd/replica';
 import { type Counted, countPairs, type Pair, type RangeReader } from './ordered-store.js';
 
 interface Part {
   readonly reader: RangeReader;
-  /** Place of its next pair. */
+  /** Sort key of the input's next pair. */
   place: Buffer;
   pairs: readonly Pair[];
   /** Index of the next pair. */
@@ -13,15 +13,15 @@ interface Part {
 }
 
 const NOWHERE = Buffer.alloc(0);
-/** The least number of pairs to ask a reader for. A request costs more than a few pairs. */
+/** Minimum number of pairs to request from a reader, because a request costs more than a few extra pairs. */
 const SHARE_MIN = 16;
 
 export class MergedReader implements RangeReader {
   private readonly parts: readonly Part[];
 
   /**
-   * Takes at least one reader, in the order in which they were made. Each gives its pairs in the order of
-   * their places; with `reverse`, in descending order.
+   * Takes at least one reader, in order of creation. Each must return its pairs in ascending order of their sort keys,
+   * or in descending order with `reverse`.
    */
   constructor(
     private readonly readers: readonly RangeReader[],
@@ -51,7 +51,7 @@ export class MergedReader implements RangeReader {
     countPairs(this, keysMax, done);
   }
 
-  /** Records as they were when the last reader was made. */
+  /** Reads records from the snapshot of the most recently created reader. */
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void {
     (this.readers.at(-1) as RangeReader).getMany(keys, done);
   }
@@ -60,7 +60,7 @@ export class MergedReader implements RangeReader {
     for (const reader of this.readers) reader.close();
   }
 
-  /** The next pairs, until one of the readers has to be read again. */
+  /** Takes the next pairs, stopping when one of the inputs needs a refill. */
   private take(pairsMax: number): readonly Pair[] {
     const taken: Pair[] = [];
     while (taken.length < pairsMax) {
@@ -73,7 +73,7 @@ export class MergedReader implements RangeReader {
     return taken;
   }
 
-  /** The reader with the next pair; null if all have ended. */
+  /** The input that holds the next pair; null if all are exhausted. */
   private first(): Part | null {
     let first: Part | null = null;
     for (const part of this.parts)

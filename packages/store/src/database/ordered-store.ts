@@ -1,5 +1,5 @@
 /**
- * The interface to the database under log and state: an ordered map of byte keys with atomic, synced batches.
+ * The storage engine interface beneath the log and the state: an ordered map of byte keys with atomic, synced batches.
  * level-store.ts implements it on LevelDB, memory-store.ts in memory.
  *
  * Callbacks are never called before the call has returned. All writes are synced.
@@ -7,11 +7,11 @@
 import type { Done } from '@kvd/replica';
 import { asStoreError } from '../errors.js';
 
-/** A null value deletes the key. Of several operations on one key, the last one counts. */
+/** A null value deletes the key. If a batch has several operations on one key, the last one wins. */
 export interface StoreOp {
   readonly key: Buffer;
   readonly value: Buffer | null;
-  /** For the deletion of a value that is stored apart: its size, if known. */
+  /** When deleting a value that is stored separately: its size, if known. */
   readonly freed?: number;
 }
 
@@ -28,24 +28,24 @@ export interface KeyRange {
 /** Every key of this package is in this range, even with a flipped bit. */
 export const ALL_KEYS: KeyRange = { gte: Buffer.of(0), lt: Buffer.of(0xff) };
 
-/** How many keys there were, and the last of them; null at the end of all ranges. */
+/** The number of keys counted, and the last of them. `last` is null at the end of all ranges. */
 export interface Counted {
   readonly count: number;
   readonly last: Buffer | null;
 }
 
-/** Reads ranges one after the other, as they were when the reader was made. Only one `next` or `count` at a time. */
+/** Reads ranges in sequence from a snapshot taken at its creation. Only one `next` or `count` may be in flight. */
 export interface RangeReader {
   /** The next pairs: at most `pairsMax`, and about RANGE_PAGE_BYTES. Empty only at the end of all ranges. */
   next(pairsMax: number, done: Done<readonly Pair[]>): void;
-  /** Passes over up to `keysMax` keys and counts them, which costs less than reading them. */
+  /** Skips up to `keysMax` keys and counts them, which is cheaper than reading them. */
   count(keysMax: number, done: Done<Counted>): void;
-  /** Records by key, as they were when the reader was made; undefined if there was none. */
+  /** Reads records by key from the reader's snapshot; undefined for a key that did not exist. */
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void;
   close(): void;
 }
 
-/** RangeReader.count for readers that have to look at their pairs. */
+/** Implements RangeReader.count for readers that can only count by reading their pairs. */
 export function countPairs(reader: Pick<RangeReader, 'next'>, keysMax: number, done: Done<Counted>): void {
   reader.next(keysMax, (error, pairs) =>
     done(error, { count: pairs.length, last: pairs.at(-1)?.[0] ?? null }),
@@ -65,10 +65,10 @@ export function failedReader(error: Error, defer: (task: () => void) => void): R
 /** A page of a range ends with the pair that exceeds this size. */
 export const RANGE_PAGE_BYTES = 256 * 1024;
 
-/** A batch that is made piece by piece. It must be written or dropped, once. */
+/** A batch that is built incrementally. It must be either written or dropped, exactly once. */
 export interface StoreBatch {
   add(ops: readonly StoreOp[]): void;
-  /** Writes all or nothing. The batch is on disk when `done` is called. */
+  /** Writes the batch atomically. It is on disk when `done` is called. */
   write(done: Done<void>): void;
   drop(): void;
 }
@@ -78,18 +78,18 @@ export interface OrderedStore {
   get(key: Buffer): Buffer | undefined;
   range(...ranges: readonly KeyRange[]): RangeReader;
   /**
-   * Writes all or nothing. The batch is on disk when `done` is called. It must not be empty. After a failed
-   * batch, all others fail until the store was closed and opened again.
+   * Writes a non-empty batch atomically. It is on disk when `done` is called. After a batch fails, all later ones fail
+   * until the store is closed and reopened.
    */
   batch(ops: readonly StoreOp[], done: Done<void>): void;
   /** @throws StoreError closed */
   begin(): StoreBatch;
   /**
-   * As batch, for a batch that takes long to make. Each page is made in a turn of its own, so that others get
-   * a turn in between. If making a page throws an error, nothing is written.
+   * Like batch(), for a batch that is slow to build. Yields to the event loop between pages. If building a page throws
+   * an error, nothing is written.
    */
   batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void;
-  /** Deletes in the background what was marked for deletion. Failures are not reported. */
+  /** Deletes the records that were marked for deletion, in the background. Failures are not reported. */
   sweep(): void;
   /** Calls `task` soon, but never before this call has returned. */
   defer(task: () => void): void;
@@ -98,15 +98,15 @@ export interface OrderedStore {
   close(done: Done<void>): void;
 }
 
-/** A store that does not free the room of removed records by itself (reclaimer.ts). */
+/** A store that does not reclaim the space of deleted records by itself (reclaimer.ts). */
 export interface CompactableStore extends OrderedStore {
-  /** Approximate size on disk of a range, or of everything. Includes removed records that still take room. */
+  /** Approximate size on disk of a range, or of the whole store. Includes deleted records that still take up space. */
   bytes(range: KeyRange | null, done: Done<number>): void;
-  /** Frees the room of removed records in the range. Takes long, in another thread. */
+  /** Reclaims the space of deleted records in the range. Slow; runs in another thread. */
   compact(range: KeyRange, done: Done<void>): void;
 }
 
-/** Writes all pages as one batch, for OrderedStore.batchOf. `paced`: makes each page in a turn of its own. */
+/** Writes all pages as one batch, for OrderedStore.batchOf. With `paced`, yields to the event loop between pages. */
 export function writePages(
   store: Pick<OrderedStore, 'begin' | 'defer'>,
   pages: Iterable<readonly StoreOp[]>,
@@ -123,7 +123,7 @@ export function writePages(
         if (paced) return void setImmediate(step);
       }
     } catch (error) {
-      // Making a page failed, or the store was closed in the meantime.
+      // Building a page failed, or the store was closed in the meantime.
       batch?.drop();
       return store.defer(() => done(asStoreError(error), undefined));
     }
@@ -133,8 +133,8 @@ export function writePages(
 }
 
 /**
- * Calls `visit` for every pair of a range, page by page. An error that `visit` throws ends the reading. With `pause`, pages
- * are small, and it says when to read the next one.
+ * Calls `visit` for every pair of a range, page by page. An error thrown by `visit` ends the scan. With `pause`, the
+ * scan is throttled: pages are small, and `pause` decides when the next one is read.
  */
 export function forEachPair(
   reader: RangeReader,

@@ -1,15 +1,15 @@
 /**
- * Frees the room of removed records. LevelDB does so when it compacts tables that overlap. Where keys only
- * grow, as in the log, tables never overlap, so a compaction has to be asked for.
+ * Reclaims the disk space of deleted records by manual compaction. LevelDB reclaims space when it compacts overlapping
+ * tables. Where keys only increase, as in the log, tables never overlap, so compaction must be requested.
  *
- * Each time, it compacts everything up to the last removed key. So it also frees what an earlier compaction
- * had to leave, because of a reader or a full disk. It works in pieces, because neither the database nor the
- * process can end during a compaction.
+ * Each run compacts everything up to the last deleted key, so it also reclaims what an earlier compaction had to leave
+ * because of an open reader or a full disk. It works in chunks, because the database cannot close and the process
+ * cannot exit during a compaction.
  */
 import type { CompactableStore, KeyRange } from './ordered-store.js';
 
 const PIECE_BYTES = 64 * 1024 * 1024;
-/** Length of the start of a key by which pieces are divided. */
+/** Length of the key prefix used to split a range into chunks. */
 const SPLIT_BYTES = 16;
 
 export class Reclaimer {
@@ -19,8 +19,8 @@ export class Reclaimer {
   constructor(private readonly store: CompactableStore) {}
 
   /**
-   * Frees room in the background, one range at a time. `isWorthIt` gets the present size of the store, with
-   * removed records. `done` gets the size afterwards, or null if nothing was done.
+   * Reclaims space in the background, one range at a time. `isWorthIt` receives the current size of the store,
+   * including deleted records. `done` receives the size afterwards, or null if nothing was done.
    */
   reclaim(
     range: KeyRange,
@@ -43,7 +43,7 @@ export class Reclaimer {
     });
   }
 
-  /** Begins no further piece. To be called before the store is closed. */
+  /** Prevents further chunks from starting. Call it before closing the store. */
   stop(): void {
     this.stopped = true;
   }
@@ -56,7 +56,7 @@ export class Reclaimer {
         if (error !== null || piece.lt === range.lt) return done(error === null);
         this.compactFrom({ gte: piece.lt, lt: range.lt }, done);
       };
-      // Each compaction makes LevelDB write its memory table out, so empty pieces are skipped.
+      // Each compaction makes LevelDB flush its memtable, so empty chunks are skipped.
       if (bytes > 0) this.store.compact(piece, next);
       else next(null);
     });
@@ -73,7 +73,7 @@ export class Reclaimer {
   }
 }
 
-/** A key between the two; null if their starts are too close. */
+/** A key between the two; null if their prefixes are too close. */
 function middle(low: Buffer, high: Buffer): Buffer | null {
   const between = (numberOf(low) + numberOf(high)) / 2n;
   if (between === numberOf(low)) return null;

@@ -4,7 +4,7 @@ export class SerialQueue {
   private readonly waiting: ((release: () => void) => void)[] = [];
   private busy = false;
 
-  /** Runs `step` when all steps before it have called `release`; at once if there are none. */
+  /** Runs `step` once all earlier steps have called `release`; immediately if there are none. */
   run(step: (release: () => void) => void): void {
     this.waiting.push(step);
     this.next();

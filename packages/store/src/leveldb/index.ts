@@ -1,4 +1,4 @@
-/** The door to LevelDB: all that the rest of the store may use of this folder. */
+/** Entry point of the LevelDB adapter. The rest of the store may use only these exports. */
 export { liveTables, liveWriteAheadFiles } from './level-manifest.js';
 export { LevelStore, type LevelStoreOptions } from './level-store.js';
 export { mustCheckState, stateWasChecked } from './parted-versions.js';

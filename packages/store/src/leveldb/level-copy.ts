@@ -1,6 +1,6 @@
 /**
- * A copy of a LevelDB that is in use, for readers that take long. It is made quickly, because tables never
- * change and can be linked. It is removed after its last reader, or at the next start after a crash.
+ * A checkpoint (hard-link copy) of an open LevelDB, for long-running readers. It is quick to create, because tables are
+ * immutable and can be linked. It is removed when its last reader closes, or at the next startup after a crash.
  */
 import { constants, existsSync, readdirSync, rmSync } from 'node:fs';
 import { copyFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises';
@@ -9,13 +9,16 @@ import type { Database } from './level-database.js';
 import { liveTables, manifestOf } from './level-manifest.js';
 import { batchFromEnd, writeAheadFiles } from './write-ahead-file.js';
 
-/** LevelDB ignores folders with such names. */
+/** LevelDB ignores directories with such names. */
 const FOLDER = /^copy-\d+$/;
-/** Tries to link all tables. A compaction may remove some meanwhile, but takes longer than that. */
+/**
+ * Maximum number of attempts to link all tables. A concurrent compaction may remove some, but takes longer than linking
+ * does.
+ */
 const TRIES_MAX = 20;
 const LINKS_AT_ONCE = 64;
 
-/** Removes copies that a crash has left. */
+/** Removes copies left behind by a crash. */
 export function removeCopies(location: string): void {
   if (!existsSync(location)) return;
   for (const name of readdirSync(location))
@@ -35,9 +38,8 @@ export class LevelCopy {
   ) {}
 
   /**
-   * Copies the database as it was before its last `batches` batches, which must all be in the last
-   * write-ahead file. Until the copy is made, nothing may be written and the memory table may not be
-   * replaced.
+   * Copies the database as it was before its last `batches` batches, which must all be in the newest WAL file. Until
+   * the copy is complete, nothing may be written and the memtable must not be replaced.
    */
   static async make(
     location: string,
@@ -49,8 +51,7 @@ export class LevelCopy {
     const place = join(location, `copy-${LevelCopy.count}`);
     try {
       await mkdir(place);
-      // The write-ahead files come first: anything that leaves them is then in a table, and the list of
-      // tables has it.
+      // Copy the WAL files first: any data that leaves them is then in a table, and the MANIFEST lists that table.
       await copyWriteAheadFiles(location, place, batches);
       await linkTables(location, place);
     } catch (error) {
@@ -60,7 +61,7 @@ export class LevelCopy {
     return new LevelCopy(place, openAt, onClosed);
   }
 
-  /** Opens the copy for its first reader. Many readers are closed before they read on. */
+  /** Opens the copy lazily, on the first read. Many readers are closed without reading again. */
   open(): Promise<Database> {
     this.database ??= this.openAt(this.place);
     return this.database;
@@ -86,14 +87,16 @@ export class LevelCopy {
       const database = await this.database;
       await database?.close();
     } catch {
-      // The copy could not be opened, and its readers were told.
+      // The copy could not be opened, and its readers have already received the error.
     }
     await rm(this.place, { recursive: true, force: true }).catch(() => {});
     this.onClosed(this);
   }
 }
 
-/** Copies the files, because LevelDB still writes to the last one, and replaces all of them when it opens. */
+/**
+ * WAL files are copied, not linked, because LevelDB still appends to the newest one and replaces all of them on open.
+ */
 async function copyWriteAheadFiles(location: string, place: string, batches: number): Promise<void> {
   const names = writeAheadFiles(location);
   const last = names.at(-1);
@@ -136,7 +139,7 @@ async function linkOrCopy(from: string, to: string): Promise<void> {
   }
 }
 
-/** A write-ahead file that has disappeared is now a table. */
+/** A WAL file that has disappeared has been flushed to a table. */
 async function orGone(copied: Promise<void>): Promise<void> {
   try {
     await copied;

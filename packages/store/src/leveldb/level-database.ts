@@ -1,4 +1,4 @@
-/** Types for `level`. Its own leave out what browsers lack. */
+/** Types and open options for the `level` package, whose own types omit features that browsers lack. */
 import { Level } from 'level';
 import type { Durability } from '../durability.js';
 
@@ -6,16 +6,16 @@ export type Database = Level<Buffer, Buffer>;
 export type Snapshot = ReturnType<Database['snapshot']>;
 
 export interface LevelStoreOptions {
-  /** If false, a directory without a database is an error and stays as it is. */
+  /** If false, opening a directory without a database fails and leaves the directory unchanged. */
   readonly createIfMissing: boolean;
   readonly writeBufferBytes: number;
   readonly cacheBytes: number;
   readonly compression: boolean;
   /** Size of LevelDB's tables. Default: 2 MiB, as LevelDB's. */
   readonly tableBytes?: number;
-  /** Skips what cannot be read in a damaged database. Default: that is an error. */
+  /** Skips unreadable data in a corrupt database. By default, unreadable data is an error. */
   readonly passesOver?: boolean;
-  /** Default: that of this process. */
+  /** Default: the durability settings for this process's platform. */
   readonly durability?: Durability;
 }
 
@@ -25,13 +25,13 @@ export interface Tables {
 }
 
 /**
- * Number of tables that LevelDB keeps open, the most that it accepts. With fewer, it would open and close
- * tables all the time, and read their index each time. It uses at most a fifth of the process's file limit
- * for this, and maps the first 1,000 tables (LevelDB's util/env_posix.cc).
+ * Number of tables that LevelDB keeps open; this is the maximum it accepts. With fewer, it would constantly reopen
+ * tables and reread their indexes. It uses at most a fifth of the process's file descriptor limit for this, and
+ * memory-maps the first 1,000 tables (LevelDB's util/env_posix.cc).
  */
 const OPEN_TABLES_MAX = 50_000;
 
-/** The database opens by itself in the next turn, unless it is opened before. */
+/** The database opens automatically in the next tick, unless it is opened explicitly before then. */
 export function databaseAt(location: string, options: LevelStoreOptions): Database {
   return new Level<Buffer, Buffer>(location, {
     keyEncoding: 'buffer',

@@ -1,4 +1,4 @@
-/** Numbers and checksums in LevelDB's files (its util/coding.h and util/crc32c.h). */
+/** Varints and checksums in LevelDB's files (its util/coding.h and util/crc32c.h). */
 import crc32c from 'crc-32/crc32c.js';
 import { damaged } from '../errors.js';
 
@@ -21,7 +21,7 @@ export class LevelReader {
     return this.at === this.bytes.length;
   }
 
-  /** Seven bits a byte, the lowest first. */
+  /** Reads a varint: seven bits per byte, least significant first. */
   number(): number {
     let value = 0;
     for (let factor = 1; ; factor *= 128) {

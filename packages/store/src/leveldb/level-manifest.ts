@@ -1,9 +1,9 @@
 /**
- * Reads which tables a LevelDB consists of. Its MANIFEST is a log of changes to their list (LevelDB's
- * doc/log_format.md and db/version_edit.cc). This opens no database and needs no lock.
+ * Parses a LevelDB's MANIFEST to find its live tables. The MANIFEST is a log of changes (version edits) to the list of
+ * tables (LevelDB's doc/log_format.md and db/version_edit.cc). This does not open the database and needs no lock.
  *
- * Tables that the MANIFEST does not name do not count. An interrupted compaction leaves them half-written,
- * and LevelDB removes them when it opens.
+ * Tables that the MANIFEST does not list are ignored. An interrupted compaction leaves them half-written, and LevelDB
+ * removes them on open.
  */
 import { closeSync, openSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -16,9 +16,11 @@ const CURRENT = /^MANIFEST-\d{1,20}\n$/;
 const BLOCK_BYTES = 32 * 1024;
 /** Checksum, length and type of a fragment. */
 const HEADER_BYTES = 7;
-/** A record is one fragment, or several from a first to a last one. None crosses a block's end. */
+/**
+ * A record is either one full fragment or a sequence from a first to a last one. No fragment crosses a block boundary.
+ */
 const FRAGMENT = { none: 0, full: 1, first: 2, last: 4 } as const;
-/** Kinds of changes, by number. */
+/** Tags of the fields of a version edit. */
 const CHANGE = {
   comparator: 1,
   logNumber: 2,
@@ -43,28 +45,34 @@ export interface LiveTable {
   readonly name: string;
   readonly number: number;
   readonly level: number;
-  /** Its first key, with the number of the write that LevelDB appends. */
+  /** The table's first key, including the sequence number that LevelDB appends. */
   readonly smallest: Buffer;
 }
 
 export interface Contents {
   readonly tables: readonly LiveTable[];
-  /** Write-ahead files with lower numbers are already in tables. */
+  /** WAL files with lower numbers have already been flushed to tables. */
   readonly firstWriteAhead: number;
 }
 
-/** File names of the tables. @throws StoreError damaged, or the disk's */
+/**
+ * File names of the live tables.
+ * @throws StoreError damaged, or a file system error
+ */
 export function liveTables(directory: string): ReadonlySet<string> {
   return new Set(contentsOf(directory).tables.map(({ name }) => name));
 }
 
-/** Names of the write-ahead files that LevelDB reads when it opens. @throws as contentsOf */
+/**
+ * Names of the WAL files that LevelDB replays on open.
+ * @throws the same errors as contentsOf
+ */
 export function liveWriteAheadFiles(directory: string): readonly string[] {
   const { firstWriteAhead } = contentsOf(directory);
   return writeAheadFiles(directory, firstWriteAhead);
 }
 
-/** @throws StoreError damaged, or the disk's */
+/** @throws StoreError damaged, or a file system error */
 export function contentsOf(directory: string): Contents {
   const manifest = manifestOf(directory);
   try {
@@ -125,7 +133,7 @@ function skipText(record: LevelReader): void {
   record.take(record.number());
 }
 
-/** Skips a record that a crash cut short at the end; that is no damage. */
+/** Skips a final record that was truncated by a crash, which is not corruption. */
 function* recordsOf(path: string): Generator<Buffer> {
   let fragments: Buffer[] = [];
   for (const block of blocksOf(path)) {
@@ -142,7 +150,7 @@ function* fragmentsOf(block: Buffer): Generator<{ readonly type: number; readonl
     const length = block.readUInt16LE(start + 4);
     const type = block.readUInt8(start + 6);
     const end = start + HEADER_BYTES + length;
-    // Room that was reserved but not written, or not completely.
+    // Space that was preallocated but not written, or only partly written.
     if ((type === FRAGMENT.none && length === 0) || (end > block.length && block.length < BLOCK_BYTES))
       return;
     if (end > block.length || !hasChecksum(block.subarray(start + 6, end), block.readUInt32LE(start)))

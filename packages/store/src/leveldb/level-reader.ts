@@ -1,10 +1,10 @@
 /**
- * Reads ranges of a LevelDB as they were when the reader was made. It uses a snapshot of LevelDB, or a copy
- * of the database if a snapshot would make others wait (level-readers.ts).
+ * Snapshot range scans of a LevelDB. A reader uses a LevelDB snapshot, or a copy of the database if holding the
+ * snapshot would block writes (level-readers.ts).
  *
- * Rule: a page is complete, or an error.
- * Why it takes care: LevelDB skips a block that it cannot read, and reports the error only at the end of an
- *   iteration. So each page is an iteration of its own that runs to its end.
+ * Rule: a page is either complete or an error.
+ * Why it takes care: LevelDB skips a block that it cannot read, and reports the error only at the end of an iteration.
+ *   So each page is a separate iteration that runs to its end.
  */
 import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
@@ -26,7 +26,7 @@ const UNBOUNDED = 0xffffffff;
 
 interface Source {
   readonly database: Database;
-  /** Absent for a copy, which nobody writes to. */
+  /** Absent for a copy, which is never written to. */
   readonly snapshot?: Snapshot;
 }
 
@@ -35,9 +35,9 @@ export class LevelRangeReader implements RangeReader {
   private readonly rest: KeyRange[];
   private copy: LevelCopy | null = null;
   private failure: Error | null = null;
-  /** Resolves when the page under way is complete. It may take two iterations of one source. */
+  /** Resolves when the page in flight is complete. A page may take two iterations over the same source. */
   private pageEnds: Promise<unknown> = Promise.resolve();
-  /** Size of a pair in the last page. */
+  /** Average size of a pair in the last page. */
   private pairBytes = 0;
   isClosed = false;
 
@@ -81,7 +81,7 @@ export class LevelRangeReader implements RangeReader {
     void this.releaseSnapshot();
   }
 
-  /** Makes the reader go on in the copy, which holds what it sees. Resolves when the snapshot is released. */
+  /** Switches the reader to a copy with the same content as its snapshot. Resolves when the snapshot is released. */
   moveTo(copy: LevelCopy): Promise<void> {
     if (!this.isClosed) {
       copy.hold();
@@ -104,7 +104,7 @@ export class LevelRangeReader implements RangeReader {
   }
 
   private async page(pairsMax: number): Promise<readonly Pair[]> {
-    // A page that is cut because of its size is read twice, so it should not get that far.
+    // A page that hits the size limit has to be read twice, so aim below the limit.
     const fitting = Math.floor((RANGE_PAGE_BYTES * 3) / 4 / Math.max(1, this.pairBytes));
     const wanted = Math.min(pairsMax, Math.max(1, fitting));
     const page = await this.turn((source, range) => pageOf(source, range, wanted, this.passesOver));
@@ -117,13 +117,13 @@ export class LevelRangeReader implements RangeReader {
     return (await this.turn((source, range) => countOf(source, range, keysMax))) ?? NOTHING_COUNTED;
   }
 
-  /** Reads a page from the next range that has one. Null: no range has any more. */
+  /** Reads a page from the next range that has data left. Returns null if all ranges are exhausted. */
   private async turn<P extends Page>(
     read: (source: Source, range: KeyRange) => Promise<P>,
   ): Promise<P | null> {
     for (;;) {
-      // There must be no `await` between this line and the making of the iterator: the snapshot could be
-      // closed in between.
+      // There must be no `await` between this line and the creation of the iterator: the snapshot could be closed in
+      // between.
       const source = this.copy === null ? this.source() : await this.copied(this.copy);
       const [range] = this.rest;
       if (this.isClosed || range === undefined) return null;
@@ -151,13 +151,13 @@ export class LevelRangeReader implements RangeReader {
       return { database: await copy.open() };
     } catch (error) {
       const failure = asStoreError(error);
-      // A lack of room for the copy says nothing about the data.
+      // A failure such as a lack of disk space for the copy does not mean that the data is corrupt.
       throw failure.kind === 'damaged' ? failure : lostPlace(failure);
     }
   }
 }
 
-/** The error for a reader that must begin again. The data is not damaged. */
+/** The error for a read that must be restarted. The data is not corrupt. */
 export function lostPlace(cause: Error): KvdError {
   return new KvdError('KVD_UNAVAILABLE', `the read was interrupted and must begin again: ${cause.message}`);
 }
@@ -186,8 +186,8 @@ async function pageOf(
   if (last === undefined || (pairs.length < pairsMax && !isCut))
     return { pairs, bytes, count: pairs.length, next: null };
   const { gte, lt, reverse } = range;
-  // The iteration ended early because of its size, so LevelDB did not report errors. It is repeated without
-  // values, to its end.
+  // The iteration stopped early at the size limit, so LevelDB did not report errors. Repeat it to its end, without
+  // values.
   if (isCut && !passesOver) {
     const read = reverse ? { gte: last, lt } : { gte, lt: keyAfter(last) };
     const keys = await iterate(source, read, {
@@ -201,14 +201,14 @@ async function pageOf(
   return { pairs, bytes, count: pairs.length, next: restOf(range, last) };
 }
 
-/** What is left of the range behind the key. */
+/** The remainder of the range after the given key. */
 function restOf(range: KeyRange, last: Buffer): KeyRange {
   return range.reverse ? { ...range, lt: last } : { ...range, gte: keyAfter(last) };
 }
 
 /**
- * Counts keys as text, because a buffer for each costs more than LevelDB takes to find it. Only ASCII text is sure to
- * be the key to go on from.
+ * Counts keys as strings, because allocating a buffer for each costs more than LevelDB's lookup. Only an ASCII string
+ * is guaranteed to convert back to its key, so the scan resumes from such a key.
  */
 async function countOf(source: Source, range: KeyRange, keysMax: number): Promise<Page & Counted> {
   const keys = await texts(source, range, keysMax);
@@ -274,8 +274,8 @@ async function iterate(
 }
 
 /**
- * Makes classic-level report errors. It asks LevelDB for them only when the range has no more pairs, and
- * notices that only if it is asked for one pair beyond the limit. abstract-level never does so.
+ * Forces classic-level to report errors. It checks LevelDB's status only when the range is exhausted, and notices that
+ * only if one pair beyond the limit is requested, which abstract-level never does.
  */
 function readBeyondLimit(iterator: object): void {
   const implementation = iterator as { _nextv(size: number, options: object): Promise<[Buffer, Buffer][]> };

@@ -1,27 +1,27 @@
 /**
- * Decides when a LevelDB may be written to while there are readers.
+ * Works around a LevelDB compaction bug by delaying certain writes while older readers (snapshots) are open.
  *
- * The fault: LevelDB 1.20, which classic-level contains, can bring back deleted or overwritten values
- * (google/leveldb#320). While a reader is open, a compaction keeps two versions of a key. It may end one
- * table after the newer version and begin the next with the older one. A later compaction may then move only
- * the first table down a level. From then on LevelDB finds the older version first. If the newer one was a
- * deletion, it disappears on the last level, and the old value is back for good.
+ * The bug: LevelDB 1.20, which classic-level bundles, can resurrect deleted or overwritten values (google/leveldb#320).
+ * While a reader is open, a compaction keeps two versions of a key. It may end one table after the newer version and
+ * start the next with the older one. A later compaction may then move only the first table down a level. From then on
+ * LevelDB finds the older version first. If the newer one was a deletion, it is dropped on the last level, and the old
+ * value reappears permanently.
  *
- * Rule: a write that may find the memory table full, or a compaction that we ask for, begins only when every
- *   open reader was made after the last write had ended.
- * Why safe: then no compaction keeps two versions of a key.
- *   - DoCompactionWork drops a version if there is a newer one that the oldest reader can see. So it keeps
- *     two versions only if a table has something newer than a reader.
- *   - A table is made of a memory table that was replaced. Only MakeRoomForWrite replaces it: at the
- *     beginning of a write that finds it full (memory-table.ts), or for a compaction that was asked for. By
- *     the rule, every open reader then sees everything in it. Later readers see more.
- *   - When a database opens, its write-ahead files become tables before anybody reads.
- *   - A new table may hold several versions of a key, but it moves down the levels as a whole until a
- *     compaction leaves one version. In level 0, LevelDB compacts overlapping tables together.
+ * Rule: a write that may find the memtable full, or a manual compaction, starts only when every open reader was created
+ *   after the last write completed.
+ * Why safe: no compaction then keeps two versions of a key.
+ * - DoCompactionWork drops a version if there is a newer one that the oldest reader can see. So it keeps two versions
+ *   only if a table contains data newer than some reader.
+ * - A table is built from a memtable that was replaced. Only MakeRoomForWrite replaces it: at the start of a write that
+ *   finds it full (memory-table.ts), or for a manual compaction. By the rule, every open reader then sees everything in
+ *   it. Later readers see more.
+ * - When a database opens, its WAL files become tables before any read.
+ * - A new table may hold several versions of a key, but it moves down the levels as a whole until a compaction leaves
+ *   one version. In level 0, LevelDB compacts overlapping tables together.
  *
- * So that writes do not wait long, a reader that is still open after PATIENCE_MS goes on in a copy of the
- * database (level-copy.ts). The copy shows what the reader saw: by the same rule, everything written since is
- * still in the last write-ahead file and can be left out.
+ * To bound the write stall, a reader that is still open after `PATIENCE_MS` continues on a copy of the database
+ * (level-copy.ts). The copy matches the reader's snapshot: by the same rule, everything written since is still in the
+ * newest WAL file and can be left out.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -33,16 +33,16 @@ import { type LevelRangeReader, lostPlace } from './level-reader.js';
 import { MemoryTable } from './memory-table.js';
 import { batchFromEnd, operationsOf, writeAheadFiles } from './write-ahead-file.js';
 
-/** A page of a scan takes some milliseconds. */
+/** A page of a scan takes a few milliseconds. */
 const PATIENCE_MS = 200;
 /** Used if no copy can be made, for instance on a full disk. */
 const PATIENCE_WITHOUT_COPY_MS = 5_000;
 
-/** Where a reader reads: in the database itself, or in a copy. */
+/** The position of a reader's snapshot in the sequence of writes. */
 interface Place {
-  /** Number of writes that had ended when it was made. */
+  /** Number of writes that had completed when the reader was created. */
   readonly writes: number;
-  /** True if a write was under way: the reader may see it or not. */
+  /** True if a write was in flight, which the reader may or may not see. */
   readonly isUnsure: boolean;
 }
 
@@ -52,12 +52,12 @@ export class LevelReaders {
   private writes = 0;
   private isWriting = false;
   private readonly memory: MemoryTable;
-  /** The last write-ahead file; only known while the memory table may be full. */
+  /** The newest WAL file; tracked only while the memtable may be full. */
   private file: string | null = null;
-  /** Called when a reader was removed, while a write waits for that. */
+  /** Set while a write waits for readers to finish. Called whenever a reader is removed. */
   private onRemoved: (() => void) | null = null;
 
-  /** `openCopy` opens the database in another folder. */
+  /** `openCopy` opens a copy of the database in another directory. */
   constructor(
     private readonly location: string,
     writeBufferBytes: number,
@@ -75,13 +75,13 @@ export class LevelReaders {
     this.onRemoved?.();
   }
 
-  /** Calls `task` as soon as the rule allows a write, usually at once. No other write may be under way. */
+  /** Calls `task` as soon as the rule allows a write, usually immediately. No other write may be in flight. */
   beforeWrite(task: () => void): void {
     if (this.memory.mayBeFull) this.beforeReplacing(task);
     else task();
   }
 
-  /** Calls `task` as soon as the rule allows an operation that replaces the memory table. */
+  /** Calls `task` as soon as the rule allows an operation that replaces the memtable. */
   beforeReplacing(task: () => void): void {
     if (this.late().length === 0) task();
     else void this.clear().then(task);
@@ -93,18 +93,18 @@ export class LevelReaders {
   }
 
   /**
-   * Called after each write, also after a failed one, which may be on disk in part. `bytes`: sum of memoryOf.
+   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of `memoryOf()`.
    */
   writeEnded(bytes: number): void {
     this.isWriting = false;
     // An empty batch is not written.
     if (bytes > 0) this.writes += 1;
-    // LevelDB begins a new write-ahead file with each new memory table.
+    // LevelDB starts a new WAL file with each new memtable.
     if (this.file !== null && (lastWriteAheadFile(this.location) ?? this.file) !== this.file) this.replaced();
     this.memory.add(bytes);
   }
 
-  /** Called when LevelDB has a new memory table. */
+  /** Called when LevelDB has switched to a new memtable. */
   replaced(): void {
     this.memory.replaced();
     this.file = null;
@@ -116,7 +116,7 @@ export class LevelReaders {
     await Promise.all([...this.copies].map((copy) => copy.close()));
   }
 
-  /** Readers that do not see everything that was written. */
+  /** Readers whose snapshots are older than the last write. */
   private late(): readonly LevelRangeReader[] {
     if (this.open.size === 0) return [];
     return [...this.open].filter(([, { writes }]) => writes < this.writes).map(([reader]) => reader);
@@ -167,7 +167,7 @@ export class LevelReaders {
         this.copies.delete(closed),
       );
       this.copies.add(copy);
-      // Held while readers move, so that it is removed if all of them were closed meanwhile.
+      // Hold a reference while the readers move, so that the copy is removed if they were all closed in the meantime.
       copy.hold();
       await Promise.all(readers.map((reader) => reader.moveTo(copy)));
       copy.release();
@@ -175,7 +175,9 @@ export class LevelReaders {
   }
 }
 
-/** True if the reader sees what a write did. Also if the write changed nothing, which makes no difference. */
+/**
+ * True if the reader sees the effects of a write. Also true if the write changed nothing, which makes no difference.
+ */
 async function sees(reader: LevelRangeReader, written: readonly StoreOp[]): Promise<boolean> {
   const last = new Map<string, StoreOp>();
   for (const op of written) last.set(op.key.toString('latin1'), op);
@@ -184,7 +186,7 @@ async function sees(reader: LevelRangeReader, written: readonly StoreOp[]): Prom
   const found = await new Promise<readonly (Buffer | undefined)[]>((resolve, reject) => {
     reader.getMany(keys, (error, records) => {
       if (error === null) resolve(records);
-      // The reader was closed, so the answer does not matter.
+      // The reader was closed, so the result does not matter.
       else if (reader.isClosed) resolve([]);
       else reject(error);
     });
@@ -192,7 +194,7 @@ async function sees(reader: LevelRangeReader, written: readonly StoreOp[]): Prom
   return ops.every(({ value }, i) => (value === null ? found[i] === undefined : found[i]?.equals(value)));
 }
 
-/** Null if the folder cannot be read, or the database is closed. */
+/** Null if the directory cannot be read, or the database is closed. */
 export function lastWriteAheadFile(location: string): string | null {
   try {
     return writeAheadFiles(location).at(-1) ?? null;

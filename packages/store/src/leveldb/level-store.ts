@@ -1,4 +1,4 @@
-/** An OrderedStore in a LevelDB. Every batch is synced. It never repairs or deletes a database. */
+/** An OrderedStore backed by LevelDB. Every batch is synced. It never repairs or deletes a database. */
 import type { Done } from '@kvd/replica';
 import { setTimeout } from 'node:timers/promises';
 import {
@@ -52,8 +52,8 @@ export class LevelStore implements CompactableStore {
     let store: LevelStore | null = null;
     try {
       const inOrder = isInOrder(location);
-      // Read before the database object exists, because that opens the database by itself. With `passesOver`
-      // the database is damaged, and only its remains are wanted.
+      // Read before the database object is created, because that opens the database automatically. With `passesOver`
+      // the database is corrupt, and is opened only to salvage what is left.
       const parted = inOrder || options.passesOver === true ? [] : await partedVersions(location);
       store = new LevelStore(location, options);
       // A process that was killed may have left a batch that is readable, but was never flushed.
@@ -120,7 +120,7 @@ export class LevelStore implements CompactableStore {
     writePages(this, pages, true, done);
   }
 
-  /** LevelDB deletes by itself, sooner or later. */
+  /** LevelDB removes deleted records by itself, eventually. */
   sweep(): void {}
 
   bytes(range: KeyRange | null, done: Done<number>): void {
@@ -131,7 +131,7 @@ export class LevelStore implements CompactableStore {
     );
   }
 
-  /** Replaces the memory table, as a write may do. Until then no write begins (level-readers.ts). */
+  /** Replaces the memtable, as a write may do. No write starts until it has been replaced (level-readers.ts). */
   compact({ gte, lt }: KeyRange, done: Done<void>): void {
     this.writes.run((release) => {
       const { failure } = this;
@@ -148,7 +148,7 @@ export class LevelStore implements CompactableStore {
     });
   }
 
-  /** Waits for a new write-ahead file, which comes with a new memory table. */
+  /** Waits for a new WAL file, which signals a new memtable. */
   private async untilReplaced(before: string | null, compacted: Promise<void>): Promise<void> {
     let hasEnded = false;
     const end = (): void => {
@@ -203,10 +203,10 @@ export class LevelStore implements CompactableStore {
   }
 
   /**
-   * Rule: after a failed write, all others fail until the database is opened again. (S1, S9)
-   * Why: the write may leave half a record in the write-ahead file, and LevelDB goes on behind it. The next
-   *   start takes that record for the end of the file and drops what follows, although it was synced. Writes
-   *   are made one at a time, so that a failure is known before the next one.
+   * Rule: after a failed write, all later writes fail until the database is reopened. (S1, S9)
+   * Why: the write may leave a torn record in the WAL, and LevelDB keeps appending after it. The next startup treats
+   *   that record as the end of the file and drops what follows, although it was synced. Writes are serialized, so that
+   *   a failure is known before the next write starts.
    */
   private write(batch: Chained, bytes: number, done: Done<void>): void {
     this.writes.run((release) => {
@@ -237,7 +237,7 @@ export class LevelStore implements CompactableStore {
 /** A chained batch, because an array of operations costs ten times as much on this thread. */
 type Chained = ReturnType<Database['batch']>;
 
-/** Adds operations to the batch. Returns the room that they take in LevelDB's memory. */
+/** Adds operations to the batch. Returns the space that they take in LevelDB's memtable. */
 function gather(batch: Chained, ops: readonly StoreOp[]): number {
   let bytes = 0;
   for (const { key, value } of ops) {

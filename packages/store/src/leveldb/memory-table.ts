@@ -1,18 +1,17 @@
 /**
- * Estimates how full the memory table of a LevelDB is at most. LevelDB writes the table out at the first
- * write that finds more in it than the write buffer size (MakeRoomForWrite). The only sign of that is a new
- * write-ahead file.
+ * Tracks an upper bound on the size of a LevelDB's memtable. LevelDB flushes the memtable at the first write that finds
+ * it larger than the write buffer size (MakeRoomForWrite). The only visible sign of that is a new WAL file.
  *
- * An operation takes its key and value with a number and lengths, and a node of the skip list
- * (db/memtable.cc, db/skiplist.h). Both are cut from blocks of 4 KiB. Less than a quarter of such a block
- * stays unused. Anything larger than a quarter gets a block of its own (util/arena.cc).
+ * An operation takes space for its key, value, sequence number and lengths, and for a skip list node (db/memtable.cc,
+ * db/skiplist.h). Both are allocated from arena blocks of 4 KiB. Less than a quarter of such a block stays unused.
+ * Anything larger than a quarter gets a block of its own (util/arena.cc).
  */
 
 const BLOCK_BYTES = 4096;
 const LARGE_BYTES = BLOCK_BYTES / 4;
-/** A block and the pointer to it, divided by the part of it that is used at least. */
+/** Worst-case overhead factor: the size of a block and its pointer, divided by the minimum that is used of it. */
 const WASTE = (BLOCK_BYTES + 8) / (BLOCK_BYTES - LARGE_BYTES);
-/** Number of the write, and lengths. */
+/** Sequence number and lengths. */
 const ENTRY_BYTES = 18;
 /** The average is 27, in every table: nodes have random heights, and nearly all are 1 or 2. */
 const NODE_BYTES = 40;
@@ -27,7 +26,7 @@ export class MemoryTable {
 
   constructor(private readonly writeBufferBytes: number) {}
 
-  /** False if LevelDB certainly keeps this table at the next write. */
+  /** False if the next write certainly does not replace the memtable. */
   get mayBeFull(): boolean {
     return this.bytes > this.writeBufferBytes;
   }

@@ -1,14 +1,14 @@
 /**
- * Finds keys whose old version LevelDB may show. Release 0.1.0 wrote databases without the rule of
- * level-readers.ts, so versions of a key may lie in different tables of one level, or in the wrong order of
+ * Finds keys for which LevelDB may return a stale version. Release 0.1.0 wrote databases without following the rule in
+ * level-readers.ts, so the versions of a key may be split across tables of one level, or be in the wrong order of
  * levels.
  *
- * It reads the tables directly. If the database was opened first, LevelDB might compact it and drop the newer
- * version. The caller then writes the newest versions again, which puts them above all others.
+ * It reads the tables directly, because LevelDB might compact the database on open and drop the newer version. The
+ * caller then rewrites the newest versions, which puts them above all others.
  *
- * A database is read only once. Afterwards a file in it names its MANIFEST. Every program that opens the
- * database begins a new MANIFEST. So if a release without the rule was used in between, the file is outdated,
- * and the tables are read again.
+ * A database is scanned only once. Afterwards a marker file in it records the name of its MANIFEST. Every program that
+ * opens the database starts a new MANIFEST. So if a release without the rule was used in between, the marker file is
+ * outdated, and the tables are scanned again.
  */
 import { closeSync, existsSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,16 +23,16 @@ import { batchesIn, operationsOf, writeAheadFiles } from './write-ahead-file.js'
 /** LevelDB ignores files with such names. */
 const NOTE = 'IN-ORDER';
 const UNCHECKED = 'UNCHECKED';
-/** After each key in a table: the number of the write, and in the lowest byte what it did. */
+/** Follows each key in a table: the sequence number, with the operation type in the lowest byte. */
 const TRAILER_BYTES = 8;
 const DELETION = 0n;
-/** Number of keys that are read in one turn. */
+/** Number of keys read before yielding to the event loop. */
 const TURN_KEYS = 10_000;
 
 /**
- * True if the state must be checked record by record. A newer version may already be lost, which only the
- * records themselves can show. The log is read completely at every start anyway. Stays true until
- * `stateWasChecked`, also after a crash.
+ * True if the state must be checked record by record. A newer version may already be lost, which only the records
+ * themselves can show. The log is read in full at every startup anyway. Stays true until `stateWasChecked` is called,
+ * even across a crash.
  */
 export function mustCheckState(directory: string): boolean {
   const unchecked = join(directory, UNCHECKED);
@@ -44,14 +44,14 @@ export function stateWasChecked(directory: string): void {
   rmSync(join(directory, UNCHECKED), { force: true });
 }
 
-/** True if only programs that keep the rule used the database since it was made or read. */
+/** True if only programs that follow the rule have used the database since it was created or scanned. */
 export function isInOrder(directory: string): boolean {
   if (!existsSync(join(directory, 'CURRENT'))) return true;
   const note = join(directory, NOTE);
   return existsSync(note) && noteIn(note) === manifestNameOf(directory);
 }
 
-/** A note that the disk cannot read counts as missing. */
+/** An unreadable marker file counts as missing. */
 function noteIn(path: string): string {
   try {
     return readFileSync(path, 'latin1');
@@ -66,7 +66,7 @@ export function noteInOrder(directory: string): void {
   try {
     writeFileSync(join(directory, NOTE), manifestNameOf(directory));
   } catch {
-    // The disk may be full. The next start then reads the tables once more.
+    // The disk may be full. The next startup then scans the tables again.
   }
 }
 
@@ -82,8 +82,8 @@ interface Version {
 }
 
 /**
- * The newest version of each such key. Null if a table is damaged, which the verification reports. @throws
- * StoreError, or the disk's
+ * Returns the newest version of each affected key. Null if a table is corrupt, which verification reports.
+ * @throws StoreError, or a file system error
  */
 export async function partedVersions(directory: string): Promise<readonly StoreOp[] | null> {
   try {
@@ -104,13 +104,13 @@ async function readParted(directory: string): Promise<readonly StoreOp[]> {
     if (versions.length === 1 || !areParted(versions)) continue;
     const { key, trailer, value } = versions.reduce((a, b) => (a.trailer > b.trailer ? a : b));
     const isDeleted = (trailer & 0xffn) === DELETION;
-    // Copied, so that they do not keep the memory of whole tables.
+    // Copied, so that they do not retain the buffers of whole tables.
     found.set(key.toString('latin1'), {
       key: Buffer.from(key),
       value: isDeleted ? null : Buffer.from(value),
     });
   }
-  // Versions in a write-ahead file are newer, and become the uppermost table.
+  // Versions in a WAL file are newer, and become the topmost table.
   if (found.size > 0)
     for (const name of writeAheadFiles(directory, firstWriteAhead))
       for (const batch of batchesIn(readFileSync(join(directory, name))))

@@ -1,11 +1,11 @@
 /**
- * Compares every block of a LevelDB's tables with its checksum (LevelDB's doc/table_format.md). LevelDB does
- * not do so when it reads, so after one flipped bit it may not find an existing key, without an error.
+ * Verifies the checksum of every block in a LevelDB's tables (LevelDB's doc/table_format.md). LevelDB does not do so
+ * when it reads, so after a single flipped bit it may silently miss an existing key.
  *
- * It must run before the database is opened. LevelDB may begin to compact at once, and then writes the
- * content of a damaged block into a new table, with a correct checksum.
+ * The check must run before the database is opened. LevelDB may start compacting immediately, and would then write the
+ * content of a corrupt block to a new table with a valid checksum.
  *
- * Tables never change, so the check can also run while another process has the database open.
+ * Tables are immutable, so the check can also run while another process has the database open.
  */
 import { closeSync, openSync } from 'node:fs';
 import { basename, join } from 'node:path';
@@ -16,8 +16,9 @@ import { liveTables } from './level-manifest.js';
 import { placesIn, TableFile } from './table-file.js';
 
 /**
- * Checks all tables of the database in `directory`. After each table it pauses for `rest` times as long as
- * the check of that table took. `onTable` is called before each. @throws StoreError damaged, or the disk's
+ * Checks all tables of the database in `directory`. After each table it pauses for `rest` times as long as that table
+ * took to check. `onTable` is called before each table.
+ * @throws StoreError damaged, or a file system error
  */
 export async function checkTables(
   directory: string,
@@ -33,12 +34,12 @@ export async function checkTables(
       // A process that has the database open may have compacted the table away.
       if (liveTables(directory).has(name)) throw named(error, `${basename(directory)}/${name}`);
     }
-    // Gives timers a turn.
+    // Yield to the event loop, so that timers can fire.
     await (rest === 0 ? setImmediate() : setTimeout(rest * (performance.now() - began)));
   }
 }
 
-/** @throws StoreError damaged, or the disk's */
+/** @throws StoreError damaged, or a file system error */
 export function checkTable(path: string): void {
   const file = steadily('it', () => openSync(path, 'r'));
   try {

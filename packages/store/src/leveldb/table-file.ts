@@ -1,6 +1,6 @@
 /**
- * Reads the blocks of a LevelDB table and their entries (LevelDB's doc/table_format.md). Each block is
- * compared with its checksum.
+ * Reads the blocks and entries of a LevelDB table (SSTable; LevelDB's doc/table_format.md), verifying the checksum of
+ * each block.
  */
 import { fstatSync } from 'node:fs';
 import { uncompress } from 'snappyjs';
@@ -8,16 +8,16 @@ import { damaged } from '../errors.js';
 import { readFully, steadily } from '../readable.js';
 import { hasChecksum, LevelReader } from './level-format.js';
 
-/** The places of two blocks, padded with zeros, and the magic number. */
+/** Two block handles, padded with zeros, and the magic number. */
 const FOOTER_BYTES = 48;
 const MAGIC = Buffer.from('57fb808b247547db', 'hex');
-/** After each block: how it is compressed, and the checksum of both. */
+/** Follows each block: its compression type, and the checksum of both. */
 const TRAILER_BYTES = 5;
 const SNAPPY = 1;
-/** Bytes that are read at once. Blocks are small, usually 4 KiB, so this is many of them. */
+/** Bytes read at a time. Blocks are small, usually 4 KiB, so one read covers many. */
 const PIECE_BYTES = 1024 * 1024;
 
-/** Place of a block without its trailer. */
+/** Offset and size of a block, excluding its trailer. */
 export interface Place {
   readonly offset: number;
   readonly size: number;
@@ -30,7 +30,7 @@ export interface Block {
 
 export class TableFile {
   private readonly size: number;
-  /** The piece that was read last, and its offset. */
+  /** The read-ahead buffer, and its offset in the file. */
   private piece = Buffer.alloc(0);
   private start = 0;
 
@@ -68,7 +68,7 @@ export class TableFile {
   }
 }
 
-/** The places in an index or a meta index. */
+/** The block handles in an index or metaindex block. */
 export function placesIn(block: Block): readonly Place[] {
   return [...entriesIn(block)].map(({ value }) => placeAt(new LevelReader(value)));
 }
@@ -84,7 +84,7 @@ export function* entriesIn({ content, compression }: Block): Generator<TableEntr
   const entries = new LevelReader(block.subarray(0, block.length - 4 * (restarts + 1)));
   let key = Buffer.alloc(0);
   while (!entries.isAtEnd) {
-    // The start that a key shares with the one before is not stored again.
+    // Prefix compression: the prefix that a key shares with the previous key is not stored again.
     const shared = entries.number();
     const keyBytes = entries.number();
     const valueBytes = entries.number();

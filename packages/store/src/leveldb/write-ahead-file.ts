@@ -1,4 +1,4 @@
-/** Reads the write-ahead files of a LevelDB (LevelDB's doc/log_format.md and db/write_batch.cc). */
+/** Reads the write-ahead log (WAL) files of a LevelDB (LevelDB's doc/log_format.md and db/write_batch.cc). */
 import { readdirSync } from 'node:fs';
 import type { StoreOp } from '../database/ordered-store.js';
 import { damaged } from '../errors.js';
@@ -10,11 +10,11 @@ const BLOCK_BYTES = 32 * 1024;
 const HEADER_BYTES = 7;
 const FULL = 1;
 const FIRST = 2;
-/** Number of the first operation, and count of operations. */
+/** Sequence number of the first operation, and the number of operations. */
 const BATCH_HEADER_BYTES = 12;
 const DELETION = 0;
 
-/** File names in order, the one in use last. Only those from the number `from` on. */
+/** Names of the WAL files numbered `from` or higher, in order. The last is the one in use. */
 export function writeAheadFiles(directory: string, from = 0): readonly string[] {
   const numberOf = (name: string): number => Number(NAME.exec(name)?.[1]);
   return readdirSync(directory)
@@ -28,14 +28,17 @@ export interface WrittenBatch {
   readonly fragments: readonly Buffer[];
 }
 
-/** A batch counted from the end; 1 is the last one. @throws StoreError damaged: there are fewer */
+/**
+ * Returns a batch counted from the end; 1 is the last one.
+ * @throws StoreError damaged: the file has fewer batches
+ */
 export function batchFromEnd(file: Buffer, number: number): WrittenBatch {
   const batch = [...batchesIn(file)].at(-number);
   if (batch === undefined) throw damaged(`a write-ahead file has fewer than ${number} batches`);
   return batch;
 }
 
-/** All batches. The last one may be incomplete, if a crash cut it short. */
+/** All batches. The last one may be incomplete, if a crash truncated it. */
 export function* batchesIn(file: Buffer): Generator<WrittenBatch> {
   let start = file.length;
   let fragments: Buffer[] = [];

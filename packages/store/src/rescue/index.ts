@@ -1,4 +1,4 @@
-/** The door to backups, archives and recovery: all that other packages may use of them. */
+/** Entry point for backups, archives and disaster recovery. Other packages may use only these exports. */
 export {
   type ArchiveReport,
   bringBack,

@@ -1,4 +1,4 @@
-/** The door to what replicas run: all that `rescue` and other packages may use of it. */
+/** Entry point to the storage code that replicas run. `rescue` and other packages may use only these exports. */
 export { describeLoggedCommand } from './apply/apply-errors.js';
 export { type Decoded, decodeSlot, type PlainCommand } from './apply/batches.js';
 export { IdempotencyTable } from './apply/idempotency.js';

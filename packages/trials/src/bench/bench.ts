@@ -1,4 +1,4 @@
-/** One run of a bench: loads its keys, warms up and measures, and removes the keys again. */
+/** One benchmark run: loads its keys, warms up, measures, and removes the keys. */
 import type { KvdClient } from '@kvd/client';
 import { randomBytes } from 'node:crypto';
 import { setImmediate, setTimeout } from 'node:timers/promises';
@@ -18,9 +18,9 @@ const LOADING_MAX = 1_024;
 const LOADING_BYTES_MAX = 16 * 1024 * 1024;
 /** Time for the metronome's thread to start. */
 const BEGIN_MS = 100;
-/** After an interruption it waits only this long for operations under way. */
+/** After an interruption, in-flight operations get only this long to finish. */
 const DRAIN_AFTER_STOP_MS = 1_000;
-/** Keys that are deleted at once. Replicas answer nobody else while they apply the deletion. */
+/** Keys per range deletion. Replicas serve no other requests while they apply one. */
 const DELETED_AT_ONCE = 1_000;
 
 export class Bench {
@@ -101,7 +101,8 @@ export class Bench {
           meter.succeeded(kind, startMs, now(), result !== undefined);
         } catch (error) {
           meter.failed(kind, startMs, error);
-          // The client may refuse an operation at once, without sending it. Other work must get a turn.
+          // The client may reject an operation immediately, without sending it. Yield to the event loop so that other
+          // work can run.
           await setImmediate();
         }
       }
@@ -141,7 +142,7 @@ export class Bench {
           to: keys.name(Math.min(keys.end, from + DELETED_AT_ONCE)),
         });
       if (setting.workload.mix.append === undefined) return;
-      // The journal stays, without entries: it is the same for all runs.
+      // The journal is emptied but not deleted, because all runs share it.
       const journal = client.journal(JOURNAL);
       const { first, last } = await journal.bounds();
       if (first <= last) await journal.trim({ before: last + 1 });
@@ -150,7 +151,7 @@ export class Bench {
     }
   }
 
-  /** Runs `lane` so many times at once. The lanes share the connections. */
+  /** Runs `count` concurrent instances of `lane` (a worker loop). The lanes share the connections. */
   private inLanes(count: number, lane: (client: KvdClient) => Promise<void>): Promise<unknown> {
     const { clients } = this;
     return Promise.all(

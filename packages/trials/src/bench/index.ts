@@ -1,4 +1,4 @@
-/** Measures a running cluster under load from this process. */
+/** The benchmark and load generator: measures a running cluster under load from this process. */
 export { Bench } from './bench.js';
 export { benchFields, benchText, type Target } from './report.js';
 export { STAMP_BYTES } from './values.js';

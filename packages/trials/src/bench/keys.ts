@@ -1,4 +1,7 @@
-/** The keys of a run: their names, which of them exist, and which one an operation uses. */
+/**
+ * The key space of a benchmark run: key names, which keys exist, and the distribution from which operations choose
+ * them.
+ */
 import { scatteredZipfian, Zipfian } from './zipfian.js';
 
 /** Enough digits that names sort like numbers, even with all keys that a run inserts. */
@@ -11,7 +14,7 @@ export class KeySpace {
   end: number;
   /** All keys below this number exist. */
   count: number;
-  /** Keys that exist while an earlier one does not yet. */
+  /** Keys that were inserted out of order, while an earlier one is still missing. */
   private readonly ahead = new Set<number>();
 
   constructor(
@@ -32,8 +35,7 @@ export class KeySpace {
   }
 
   /**
-   * Notes that an insert has ended. As in YCSB a failed one counts too, so that it does not hold up later
-   * ones.
+   * Records that an insert has finished. As in YCSB, a failed insert counts too, so that it does not block later ones.
    */
   inserted(number: number): void {
     this.ahead.add(number);

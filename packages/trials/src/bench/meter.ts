@@ -1,8 +1,8 @@
 /**
- * Collects the measurements. Latencies go into histograms of three significant figures (HdrHistogram, which
- * is part of Node.js). They count for every operation that began, or should have begun, in the measured
- * window, so that a slow one at its end counts. The throughput is the number of operations that succeeded
- * within the window.
+ * Collects latency and throughput measurements. Latencies go into histograms with three significant figures
+ * (HdrHistogram, which is part of Node.js). They are recorded for every operation that started, or was due to start,
+ * within the measurement window, so that a slow operation at the end is included. Throughput counts the operations that
+ * succeeded within the window.
  */
 import { KvdError } from '@kvd/client';
 import { createHistogram, type RecordableHistogram } from 'node:perf_hooks';
@@ -13,9 +13,9 @@ const FIGURES = 3;
 
 /** The figures of one kind of operation, or of all. Latencies are in ms, and null when nothing succeeded. */
 export interface Figures {
-  /** Operations a second. */
+  /** Operations per second. */
   readonly throughput: number;
-  /** The number of operations behind the latencies. */
+  /** The number of latency samples. */
   readonly count: number;
   readonly min: number | null;
   readonly mean: number | null;

@@ -1,6 +1,6 @@
 /**
- * The thread of metronome.ts. It sleeps until the next tick and sends it, unless the main thread has not
- * handled the last one yet.
+ * The worker thread of metronome.ts. It sleeps until the next tick and posts it, unless the main thread has not yet
+ * handled the previous one.
  */
 import { parentPort, workerData } from 'node:worker_threads';
 import { hrtimeMs, type MetronomePlan, STOPPED, TICK_UNDER_WAY } from './metronome.js';
@@ -19,7 +19,7 @@ function sleptUntil(dueMs: number): boolean {
     : Atomics.wait(state, STOPPED, 0, restMs) === 'timed-out';
 }
 
-/** Skips ticks that are over already. */
+/** Skips ticks that are already in the past. */
 function nextDueMs(dueMs: number): number {
   return dueMs + periodMs * Math.max(1, Math.ceil((hrtimeMs() - dueMs) / periodMs));
 }

@@ -1,7 +1,6 @@
 /**
- * Ticks more precisely than the timers of Node.js, which only know whole milliseconds. They would add half a
- * millisecond to every latency of an open loop, and a put takes about one. A thread that sleeps exactly costs
- * less than a loop that never sleeps.
+ * A high-resolution interval timer. Node.js timers have millisecond resolution, which would add half a millisecond to
+ * every open-loop latency, when a put takes about one. A thread that sleeps precisely is cheaper than busy-waiting.
  */
 import { Worker } from 'node:worker_threads';
 
@@ -23,7 +22,7 @@ export class Metronome {
   private readonly state = new Int32Array(new SharedArrayBuffer(8));
   private readonly thread: Worker;
 
-  /** Ticks at `beginMs` (performance.now()) and then every `intervalMs`. Very short intervals are joined. */
+  /** Ticks at `beginMs` (performance.now()) and then every `intervalMs`. Very short intervals are coalesced. */
   constructor(beginMs: number, intervalMs: number, onTick: () => void) {
     const plan: MetronomePlan = {
       state: this.state,

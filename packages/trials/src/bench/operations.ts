@@ -28,7 +28,7 @@ export function makeOperations(
 ): Readonly<Record<Asked, Operation>> {
   const choose = keyChoice(workload.distribution, keys, random);
   const key = (): string => keys.name(choose());
-  /** A put whose value says when it began, so that watchers can measure the delay. */
+  /** A put whose value contains its start time, so that watchers can measure the delay. */
   const announce: Operation = async (client, startMs) => {
     watchers.expect((await client.put(key(), values.stamped(startMs))).revision);
     return true;

@@ -1,6 +1,6 @@
 /**
- * Decides when operations begin. A lane asks for the start of its next operation, and ends when it gets null.
- * Time comes in from outside.
+ * Closed-loop and open-loop pacing: decides when operations start. Each lane (a worker loop) requests the start time of
+ * its next operation, and stops when it gets null. The clock is injected.
  */
 
 export interface Bounds {
@@ -15,7 +15,7 @@ export interface Bounds {
 }
 
 interface Pacer {
-  /** Returns the moment from which the latency of the next operation counts. Null: there is none. */
+  /** Returns the time from which the latency of the next operation is measured, or null if no operations remain. */
   take(): number | null | Promise<number | null>;
   /** No operation begins after this. */
   stop(): void;
@@ -23,7 +23,7 @@ interface Pacer {
   readonly skipped: number;
 }
 
-/** Begins the next operation of a lane as soon as its last one has ended. */
+/** Starts the next operation of a lane as soon as the previous one finishes. */
 export class ClosedLoop implements Pacer {
   readonly skipped = 0;
   private left: number;
@@ -49,9 +49,9 @@ export class ClosedLoop implements Pacer {
 }
 
 /**
- * Begins operations at a fixed rate, whatever became of earlier ones. An operation that begins late, because
- * all lanes were busy, is measured from when it was due. Otherwise a slow system would hide its own slowness.
- * (Coordinated omission; wrk2 and the intended latencies of YCSB do the same.)
+ * Starts operations at a fixed rate, regardless of earlier ones. An operation that starts late because all lanes were
+ * busy is measured from when it was due. Otherwise a slow system would hide its own slowness (coordinated omission).
+ * wrk2 and the intended latencies of YCSB do the same.
  */
 export class OpenLoop implements Pacer {
   readonly intervalMs: number;

@@ -1,4 +1,4 @@
-/** Shows a progress bar for each phase of a run. Shows nothing when stderr is no terminal. */
+/** Shows a progress bar for each phase of a benchmark run. Shows nothing if stderr is not a terminal. */
 import { SingleBar } from 'cli-progress';
 import { number } from '../words.js';
 
@@ -9,7 +9,7 @@ export interface Phase {
   readonly name: string;
   readonly total: number;
   readonly done: () => number;
-  /** The count that the rate is computed from. Absent: `done`. */
+  /** The counter from which the rate is computed. Defaults to `done`. */
   readonly operations?: () => number;
   readonly failures?: () => number;
 }

@@ -1,4 +1,4 @@
-/** Formats the result of a run as JSON and as text. Pure. */
+/** Formats the result of a benchmark run as JSON and as text. Pure. */
 import Table from 'cli-table3';
 import { number, seconds } from '../words.js';
 import type { Figures, Meter } from './meter.js';
@@ -14,7 +14,7 @@ export interface Target {
   readonly versions: readonly string[];
 }
 
-/** What is known about a run besides its measurements. */
+/** Metadata about a run, in addition to its measurements. */
 export interface RunFacts extends Measured {
   readonly target: Target;
   readonly consistency: string;
@@ -23,11 +23,11 @@ export interface RunFacts extends Measured {
   readonly interrupted: boolean;
 }
 
-/** What a measurement found besides the figures of its meter. */
+/** Results of a measurement that the meter does not record. */
 export interface Measured {
   /** In an open loop: operations that were due and did not begin. */
   readonly skipped: number;
-  /** Operations under way when the run was interrupted. */
+  /** Operations in flight when the run was interrupted. */
   readonly unfinished: number;
   /** Watchers that did not see every acknowledged put. */
   readonly watchersBehind: number;
@@ -41,10 +41,7 @@ export interface Measured {
 /** JavaScript runs on one core. Garbage collection and compilation may use more. */
 const BUSY_CPU = 0.9;
 
-/**
- * Formats the result as one JSON object. The figures at its top are those of all operations, or for `watch`
- * those of its events.
- */
+/** Formats the result as one JSON object. The top-level figures cover all operations, or for `watch`, its events. */
 export function benchFields(setting: BenchSetting, facts: RunFacts, meter: Meter): Record<string, unknown> {
   const { workload, rate, durationMs, count, watchers, ...given } = setting;
   return {
@@ -72,7 +69,7 @@ export function benchFields(setting: BenchSetting, facts: RunFacts, meter: Meter
   };
 }
 
-/** Formats the result for people. */
+/** Formats the result as human-readable text. */
 export function benchText(setting: BenchSetting, facts: RunFacts, meter: Meter): string {
   const lines = [
     headline(setting, facts),

@@ -1,8 +1,8 @@
-/** Makes random values. They do not compress, so they cost a disk what real values do. */
+/** Generates random values. They are incompressible, so they cost as much disk as real values. */
 
-/** Values are pieces of one buffer, so that making one costs nothing. (As in db_bench.) */
+/** Values are slices of one buffer, so generating one is free, as in db_bench. */
 const POOL_BYTES = 1024 * 1024;
-/** The length of the time at the start of a stamped value. */
+/** The length of the timestamp at the start of a stamped value. */
 export const STAMP_BYTES = 8;
 
 export class Values {

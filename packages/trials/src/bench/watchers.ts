@@ -15,9 +15,9 @@ export class Watchers {
   constructor(private readonly meter: Meter) {}
 
   /**
-   * Resolves once the cluster has begun `count` watches, or when `stop` fires.
+   * Resolves once the cluster has started `count` watches, or when `stop` aborts.
    *
-   * @throws NotBegun when that takes longer than `timeoutMs`; KvdError when it refuses one
+   * @throws `NotBegun` if that takes longer than `timeoutMs`; KvdError if the cluster rejects a watch
    */
   async open(
     clients: readonly KvdClient[],

@@ -5,7 +5,7 @@
  */
 import type { Distribution } from './keys.js';
 
-/** An `event` reaches a watcher. All others are operations that a client runs. */
+/** An `event` is a watch event delivered to a watcher. All other kinds are operations that a client runs. */
 export const KINDS = ['put', 'get', 'append', 'txn', 'insert', 'scan', 'read-modify-write', 'event'] as const;
 export type Kind = (typeof KINDS)[number];
 export type Asked = Exclude<Kind, 'event'>;
@@ -84,13 +84,13 @@ export function mixer(mix: Workload['mix'], random: () => number): () => Asked {
   };
 }
 
-/** What a run does. */
+/** The configuration of a benchmark run. */
 export interface BenchSetting {
   readonly workload: Workload;
   /** The rate of an open loop, in operations a second. Null: a closed loop. */
   readonly rate: number | null;
   readonly connections: number;
-  /** The number for all connections together. */
+  /** The total across all connections. */
   readonly inFlight: number;
   readonly keys: number;
   readonly valueBytes: number;

@@ -1,10 +1,9 @@
 /**
- * Draws numbers from 0 up, low ones more often: rank r has a probability of 1 / (r + 1)^theta / zeta(n).
+ * A Zipfian generator: draws numbers from 0 up, where rank r has a probability of 1 / (r + 1)^theta / zeta(n).
  *
- * Source: Gray et al., Quickly Generating Billion-Record Synthetic Databases, SIGMOD 1994, section 3.2, in
- * constant time for each number. Theta and the scattering are those of YCSB (Cooper et al., Benchmarking
- * Cloud Serving Systems with YCSB, SoCC 2010). Ranks 0 and 1 have exactly that probability, higher ones
- * nearly.
+ * The algorithm takes constant time per number, and is from Gray et al., Quickly Generating Billion-Record Synthetic
+ * Databases, SIGMOD 1994, section 3.2. Theta and the scattering are those of YCSB (Cooper et al., Benchmarking Cloud
+ * Serving Systems with YCSB, SoCC 2010). Ranks 0 and 1 have exactly that probability, higher ranks approximately.
  */
 
 /** The value of YCSB. */
@@ -61,7 +60,7 @@ export class Zipfian {
   }
 }
 
-/** Draws Zipfian numbers below `items` whose popular ones are not neighbours. */
+/** Draws Zipfian numbers below `items`, scattered so that the popular ones are not adjacent. */
 export function scatteredZipfian(random: () => number, items: number): () => number {
   const ranks = new Zipfian(random, SCATTERED_RANKS, THETA, SCATTERED_ZETA);
   return () => hashed(ranks.next()) % items;
@@ -74,7 +73,7 @@ export function zetaBetween(after: number, through: number, theta: number): numb
   return sum;
 }
 
-/** Hashes a whole number to 32 bits. (The finaliser of MurmurHash3, over its high and its low half.) */
+/** Hashes an integer to 32 bits, by applying the MurmurHash3 finalizer to its high and low halves. */
 function hashed(number: number): number {
   return finalised(finalised(Math.floor(number / 2 ** 32)) ^ (number >>> 0));
 }

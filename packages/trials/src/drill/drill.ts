@@ -1,29 +1,35 @@
-/** Defines what a drill is: its name, what it does to a cluster under load, and what must hold afterwards. */
+/**
+ * The definition of a drill (a fault-injection test): its name, the faults it injects into a cluster under load, and
+ * what must hold afterward.
+ */
 import type { Effect } from './cluster/link-proxy.js';
 import type { Stage } from './stage.js';
 
-/** Thrown by `prepare` when this machine does not allow the drill, which is then skipped. */
+/** Thrown by `prepare` if this machine does not support the drill, which is then skipped. */
 export class NotHere extends Error {}
 
 export interface DrillRow {
   readonly name: string;
-  /** Says in a sentence what it does and what must hold. */
+  /** One sentence on what the drill does and what must hold. */
   readonly about: string;
-  /** The default number of replicas. Absent: 5. */
+  /** The default number of replicas. 5 if omitted. */
   readonly replicas?: number;
-  /** The fewest replicas with which this drill makes sense. Absent: 3. */
+  /** The minimum number of replicas for which the drill makes sense. 3 if omitted. */
   readonly replicasMin?: number;
-  /** True when no majority may be there for a while. In other drills, operations may only pause briefly. */
+  /** True if the cluster may lack a majority for a while. In other drills, operations may pause only briefly. */
   readonly mayStall?: boolean;
-  /** What the links must have done in the end. Without that the drill would prove nothing. */
+  /** The effects that the link proxies must have had by the end. Without them, the drill would prove nothing. */
   readonly links?: readonly Effect[];
-  /** Says why the drill cannot run on this machine, or null. */
+  /** Returns the reason that the drill cannot run on this machine, or null. */
   readonly whyNot?: () => string | null;
-  /** Runs before the replicas start. @throws NotHere */
+  /**
+   * Runs before the replicas start.
+   * @throws `NotHere`
+   */
   readonly prepare?: (stage: Stage) => void;
-  /** Inflicts the fault until the drill's time is over, and at least once. */
+  /** Injects the fault until the drill's time is up, and at least once. */
   readonly inflict: (stage: Stage) => Promise<void>;
-  /** Checks after the load what only this drill promises. The replicas still run. */
+  /** Runs the checks specific to this drill, after the load has stopped. The replicas are still running. */
   readonly examine?: (stage: Stage) => Promise<void>;
   /** Runs at the end, whatever happened. */
   readonly cleanUp?: (stage: Stage) => void;

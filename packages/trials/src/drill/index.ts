@@ -1,4 +1,7 @@
-/** Inflicts faults on a cluster of real processes under load, and judges what clients saw. */
+/**
+ * Drills (fault-injection tests): inject faults into a cluster of real processes under load, and check the history that
+ * the clients observed.
+ */
 import type { Drill } from './drill.js';
 import { CLOCKS } from './drills/clocks.js';
 import { DISKS } from './drills/disks.js';

@@ -1,7 +1,7 @@
 /**
- * Runs one drill: starts a cluster of real processes from a template, puts load on it, lets the drill inflict
- * its faults, ends all faults, and checks what must hold. A drill that breaks off has failed. What happened
- * until then is judged anyway.
+ * Runs one drill: starts a cluster of real processes from a template, puts it under load, lets the drill inject its
+ * faults, clears all faults, and checks the invariants. A drill that aborts has failed, but what happened up to that
+ * point is still checked.
  */
 import { checkHistory, formatFinal, formatHeader, formatOperation, type History } from '@kvd/checker';
 import { mkdirSync, rmSync } from 'node:fs';
@@ -17,14 +17,14 @@ import { OWN_PREFIX, SHARED_PREFIX } from './load/workload.js';
 import type { DrillResult, DrillSetting, FinishedDrill } from './report/result.js';
 import { Stage, type StageOptions } from './stage.js';
 
-/** The longest pause of a cluster whose majority is always up and connected. */
+/** The longest tolerated unavailability of a cluster whose majority is always up and connected. */
 const GAP_MS_MAX = 5_000;
-/** Time from the end of all faults until every client is served, and until all states are equal. */
+/** Time allowed after all faults are cleared for every client to be served, and for all states to converge. */
 const RECOVERY_MS_MAX = 30_000;
 const CALM_MS = 300;
 const CHECK_MS_MAX = 60_000;
 const PROGRESS_MS = 200;
-/** A replica logs this when the hashes of the others say that its state is wrong. */
+/** A replica logs this when the state hashes of the others show that its state has diverged. */
 const DIVERGED = '"event":"state-diverged"';
 
 export interface RunOptions extends StageOptions {
@@ -33,7 +33,7 @@ export interface RunOptions extends StageOptions {
   readonly templates: Templates;
 }
 
-/** @throws NotBegun when no cluster can be founded for the template */
+/** @throws `NotBegun` if no cluster can be founded for the template */
 export async function runDrill(
   drill: Drill,
   setting: DrillSetting,
@@ -64,7 +64,10 @@ export async function runDrill(
   return finished;
 }
 
-/** Inflicts the faults under load, and ends them. Returns when the load began, and when all were served again. */
+/**
+ * Injects the faults under load, then clears them. Returns the time at which the load began and the time at which all
+ * clients were served again.
+ */
 async function play(
   drill: Drill,
   stage: Stage,
@@ -107,7 +110,7 @@ async function play(
   }
 }
 
-/** Ends all faults and waits until all clients are served. Returns when that was. */
+/** Clears all faults and waits until all clients are served. Returns the time at which that happened. */
 async function recover(stage: Stage): Promise<number> {
   const { cluster, network, load } = stage;
   network.heal();
@@ -173,7 +176,10 @@ async function judge(
   };
 }
 
-/** Waits until all replicas have applied the same slots. Returns the hash that they share, or null. */
+/**
+ * The convergence check: waits until all replicas have applied the same slots. Returns their common state hash, or
+ * null.
+ */
 async function compareStates(stage: Stage): Promise<string | null> {
   const { cluster, ids } = stage;
   let found = 'not all replicas answered';
@@ -190,14 +196,18 @@ async function compareStates(stage: Stage): Promise<string | null> {
     hash = hashes.size === 1 ? found : null;
     return true;
   });
-  // A replica that found its state wrong has replaced it and is right at the end, but it was a fault.
+  // A replica that detected divergence has replaced its state and is correct at the end, but it still counts as a
+  // failure.
   const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED));
   if (diverged.length > 0) found = `found wrong, and replaced: the state of replica ${diverged.join(', ')}`;
   stage.check('all replicas hold the same', hash === found, found);
   return hash;
 }
 
-/** Records what a replica holds of every key that a client may have written. @throws Error when it does not answer */
+/**
+ * Records a replica's final value of every key that a client may have written.
+ * @throws Error if the replica does not respond
+ */
 async function readFinals({ cluster, load }: Stage, id: number): Promise<void> {
   const scan = (prefix: string) => staleScan(cluster.address(id), prefix);
   const entries = new Map(

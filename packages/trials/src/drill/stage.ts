@@ -1,6 +1,6 @@
 /**
- * Gives a drill everything it works with: the cluster, its links, the load, random choices and time. Here it
- * also reports what it did and what it found.
+ * The context of a running drill: the cluster, its network links, the load, seeded random choices, and time. The drill
+ * also records its injected faults and check results here.
  */
 import { connect, type KvdClient } from '@kvd/client';
 import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
@@ -15,9 +15,9 @@ import type { LiveProgress } from './report/live-progress.js';
 import type { Check, DrillSetting, Injection } from './report/result.js';
 
 export interface StageOptions {
-  /** Is told how the drill goes on. */
+  /** Receives progress updates. */
   readonly watcher: LiveProgress;
-  /** Drills change members with the code of `kvctl member`, and so try it, too. */
+  /** Drills change the membership with the code of `kvctl member`, and so test that code as well. */
   readonly members: {
     readonly MembersClient: new (
       endpoints: readonly string[],
@@ -44,7 +44,7 @@ export class Stage {
   readonly random: () => number;
   readonly injections: Injection[] = [];
   readonly checks: Check[] = [];
-  /** Times count from here. It is set again when the load begins. */
+  /** The origin of all timestamps. It is reset when the load begins. */
   beganMs = performance.now();
 
   constructor(
@@ -68,12 +68,12 @@ export class Stage {
     return this.cluster.ids;
   }
 
-  /** The number of voters that may fail while the others go on. */
+  /** The number of voters that can fail without loss of availability. */
   get tolerated(): number {
     return Math.floor((this.ids.length - 1) / 2);
   }
 
-  /** Reports a fault, right before it is inflicted. */
+  /** Reports a fault, right before it is injected. */
   inject(what: string): void {
     const injection = { atMs: this.now, what };
     this.injections.push(injection);
@@ -81,8 +81,8 @@ export class Stage {
   }
 
   /**
-   * Records whether something holds. Of several checks with one name, the first failure is kept, else the
-   * last result.
+   * Records the result of a check. For several checks with the same name, the first failure is kept, or else the last
+   * result.
    */
   check(name: string, ok: boolean, detail: string): void {
     const known = this.checks.find((check) => check.name === name);
@@ -90,7 +90,7 @@ export class Stage {
     else if (known.ok) Object.assign(known, { ok, detail });
   }
 
-  // Faults, and their ends
+  // Fault injection and recovery
 
   /** Kills replicas (kill -9). */
   async kill(...ids: readonly number[]): Promise<void> {
@@ -103,20 +103,23 @@ export class Stage {
     for (const id of ids) this.cluster.start(id, this.network.dialOf(id));
   }
 
-  /** Starts replicas again and waits until they answer requests. */
+  /** Restarts replicas and waits until they are ready. */
   async startAgain(...ids: readonly number[]): Promise<void> {
     this.inject(`${this.named(ids)} started again`);
     this.restart(...ids);
     await this.ready(...ids);
   }
 
-  /** Ends all faults of the links. */
+  /** Heals all network links. */
   heal(): void {
     this.inject('links healed');
     this.network.heal();
   }
 
-  /** Makes a replica campaign, or changes its settings of chaos. @throws Error unless it agrees */
+  /**
+   * Makes a replica campaign, or changes its chaos settings.
+   * @throws Error if the request fails
+   */
   async chaos(id: number, action: 'campaign' | object): Promise<void> {
     const call =
       action === 'campaign'
@@ -145,7 +148,7 @@ export class Stage {
     }
   }
 
-  // Choices
+  // Random choices
 
   pick(count: number, from: readonly number[] = this.ids): number[] {
     return pick(this.random, from, count);
@@ -160,7 +163,7 @@ export class Stage {
     return this.ids.filter((id) => !than.includes(id));
   }
 
-  // Waiting. What waits for something throws an Error when that takes too long.
+  // Waiting. Methods that wait for a condition throw an Error on timeout.
 
   /** Repeats `round` until the drill's time is over, and at least once. `count` begins with 1. */
   async repeat(round: (count: number) => Promise<void>): Promise<void> {
@@ -196,7 +199,7 @@ export class Stage {
     return leader;
   }
 
-  /** Waits until replicas answer requests. */
+  /** Waits until the replicas are ready to serve requests. */
   ready(...ids: readonly number[]): Promise<void> {
     return this.until(`replicas ${ids.join(', ')} are ready`, () =>
       this.cluster.areAll((state) => state.ready, ids),

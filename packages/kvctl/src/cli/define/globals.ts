@@ -1,4 +1,4 @@
-/** The options that every command takes. Each row of the table says for which of them it has a use. */
+/** The global options of kvctl. Each row of the command table declares which of them it uses. */
 import type { Argv, Options } from 'yargs';
 import { DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_MS, type GlobalArgs } from '../../context.js';
 import { number } from '../option-kinds.js';
@@ -12,7 +12,10 @@ export const VALUED = ['endpoints', ...TLS, 'timeout', 'consistency', 'principal
 export const GLOBALS = [...VALUED, ...KEYS] as const;
 export type GlobalOption = (typeof GLOBALS)[number];
 
-/** What commands use that ask replicas, that read, and that make changes; and the same for those that are given keys. */
+/**
+ * The option sets of commands that connect to replicas, that read, and that write, followed by the same sets for
+ * commands that take keys.
+ */
 export const ASKS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout'];
 export const READS: readonly GlobalOption[] = [...ASKS, 'consistency'];
 export const CHANGES: readonly GlobalOption[] = [...ASKS, 'principal', 'reason'];
@@ -20,7 +23,7 @@ export const ASKS_KEYS: readonly GlobalOption[] = [...ASKS, ...KEYS];
 export const READS_KEYS: readonly GlobalOption[] = [...READS, ...KEYS];
 export const CHANGES_KEYS: readonly GlobalOption[] = [...CHANGES, ...KEYS];
 
-/** An option that is found out where it is left out. */
+/** An option whose value is determined automatically if it is omitted. */
 export const AUTO: Options = { default: 'auto', requiresArg: true };
 
 const given = (describe: string, fallback?: string): Options => ({
@@ -30,7 +33,7 @@ const given = (describe: string, fallback?: string): Options => ({
   describe,
 });
 
-/** The environment may change until the command line is read. */
+/** A function, because the environment may change before the command line is parsed. */
 const options = (): Readonly<Record<GlobalOption | 'output' | 'token-file', Options>> => ({
   endpoints: {
     ...given(
@@ -75,7 +78,7 @@ const options = (): Readonly<Record<GlobalOption | 'output' | 'token-file', Opti
   base64: { type: 'boolean', describe: 'take keys and values as base64' },
 });
 
-/** Options that the command does not use are parsed, so that they can be refused, and hidden from its help. */
+/** Options that the command does not use are hidden from its help, but still parsed so that they can be rejected. */
 export function defineGlobals(cli: Argv, used: readonly GlobalOption[]): Argv<GlobalArgs> {
   if (!used.includes('endpoints')) cli.hide('e');
   cli.group(['help', 'version'], 'Options:');

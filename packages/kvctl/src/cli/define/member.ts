@@ -1,4 +1,4 @@
-/** The commands that list and change the members, and the change that their words ask for. */
+/** Defines the `kvctl member` commands, and parses their operands into a membership change. */
 import { MEMBERS_MAX, type MemberChange } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import { flag, maybe, secondsAsMs, wholeNumber } from '../option-kinds.js';
@@ -11,7 +11,7 @@ const members = () => import('../../commands/members.js');
 const DEFAULT_WAIT_SECONDS = '300';
 const WAIT_MS_MAX = 86_400_000;
 
-/** Each change: the operands that follow its name, and its help. */
+/** The operands and help text of each membership change. */
 const CHANGES = {
   add: { words: '<id>', about: 'add a replica that waits to join' },
   remove: { words: '<id>', about: 'remove a replica, which then stops' },
@@ -90,7 +90,10 @@ export const MEMBER: Rows = {
   ),
 };
 
-/** Reads a change from its words. @throws CliError usage */
+/**
+ * Parses a membership change from command-line words.
+ * @throws CliError usage
+ */
 export function readChange(words: readonly string[], isLearner: boolean): MemberChange {
   const [name, ...rest] = words;
   const change = changeOf(name ?? '', rest, isLearner);
@@ -130,7 +133,10 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
   }
 }
 
-/** How many operands a change takes. @throws CliError usage when there is no such change */
+/**
+ * The minimum and maximum number of operands of a change.
+ * @throws CliError usage if there is no such change
+ */
 function countsOf(name: string): [least: number, most: number] {
   if (!CHANGE_NAMES.includes(name as ChangeName))
     throw usage(`there is no change '${name}'; the changes are ${CHANGE_NAMES.join(', ')}`);

@@ -1,4 +1,4 @@
-/** The commands that add jobs and do them. */
+/** Defines the `kvctl queue` commands, which add, process, inspect and schedule jobs. */
 import { JOB_PRIORITY_MAX, LISTED_STATES } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import {
@@ -27,18 +27,18 @@ const id = text('the id of the job');
 const schedule = text('the id of the schedule');
 const data = text('JSON, or else a text; - reads it from stdin');
 
-/** Seconds, which the command gets as ms. */
+/** An option given in seconds and passed to the command in ms. */
 const seconds = (describe: string, minMs = 0) =>
   read(describe, (given, option) => secondsAsMs(option, given, minMs, SECONDS_MAX * 1_000));
 
-/** What jobs have that are added now, or by a schedule. */
+/** Job options shared by `queue add` and `queue schedule`. */
 const terms = {
   attempts: number('begin it this many times before it counts as failed [3]', 1, ATTEMPTS_MAX),
   backoff: seconds(
     'wait this many seconds before the second attempt, and twice as long before each next [1]',
   ),
   priority: read('a higher one goes first; it may be below 0 [0]', (typed, option) => {
-    // A word that begins with a dash comes shielded from the parser (operands.ts).
+    // A word that begins with a dash arrives escaped, to hide it from the parser (operands.ts).
     const given = typed.replace('\0', '');
     if (/^-?\d+$/.test(given) && Math.abs(Number(given)) <= JOB_PRIORITY_MAX) return Number(given);
     throw usage(

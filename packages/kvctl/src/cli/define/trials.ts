@@ -1,4 +1,6 @@
-/** The commands that try a cluster, or judge what one did: drills, measurements, recorded histories. */
+/**
+ * Defines the commands that test a cluster: fault-injection drills, benchmarks, and the checker for recorded histories.
+ */
 import { FORMATS } from '@kvd/checker/formats';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
 import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/trials';

@@ -1,4 +1,7 @@
-/** What can be done with an archive: look at it, check it, and bring a moment back. */
+/**
+ * Operations on an archive: inspection, retention, verification and point-in-time recovery (PITR). An archive consists
+ * of base backups and log segments (`.part` files).
+ */
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -37,10 +40,10 @@ interface Damage {
 export interface ArchiveReport {
   readonly clusterId: ClusterId;
   readonly stretches: readonly Stretch[];
-  /** Files that cannot be used. Looking at an archive finds only those whose beginning or end is damaged. */
+  /** Unusable files. `readArchive()` detects damage only at the start or end of a file. */
   readonly damages: readonly Damage[];
   readonly bytes: number;
-  /** All files that can be used, also those in no stretch. */
+  /** All usable files, including those outside any recovery window. */
   readonly bases: readonly Base[];
   readonly parts: readonly Part[];
 }
@@ -50,7 +53,7 @@ export function readArchive(folder: ArchiveFolder): Promise<ArchiveReport> {
   return whileItChanges(() => readOnce(folder));
 }
 
-/** Reads again when `archive run` has just joined some files, which would look like a gap. */
+/** Retries if `archive run` has just merged some files, which would look like a gap. */
 async function whileItChanges<T>(read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -89,8 +92,9 @@ async function readOnce(folder: ArchiveFolder): Promise<ArchiveReport> {
 }
 
 /**
- * Forgets what no moment of the last `keepMs` needs, and joins small files. Only for the holder of the lock. It is never
- * later than the replicas have said: a clock that is ahead here must not delete the archive.
+ * Deletes the files that are not needed to restore any point in the last `keepMs`, and merges small files. The caller
+ * must hold the lock. The current time is capped at the latest time that the replicas reported, so that a fast local
+ * clock cannot cause the archive to be deleted.
  */
 export async function keepUpArchive(
   folder: ArchiveFolder,
@@ -127,7 +131,7 @@ export async function checkArchive(
     try {
       await check();
     } catch (error) {
-      // The file was joined with others, or removed, since the folder was read.
+      // The file was merged with others, or removed, after the directory was listed.
       if (isMissing(error)) continue;
       // An unreadable file counts as damaged, too.
       damages.push({ name, reason: reasonOf(error) });
@@ -141,7 +145,10 @@ async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
   for await (const _ of items);
 }
 
-/** Reads the beginning of a base. @throws BackupError */
+/**
+ * Reads the header of a base backup.
+ * @throws BackupError
+ */
 export async function readBase(folder: ArchiveFolder, { name, slot }: BaseName): Promise<Base> {
   const decoder = new BackupDecoder();
   for await (const bytes of folder.read(name)) {
@@ -161,25 +168,25 @@ async function readEnd(folder: ArchiveFolder, part: PartName): Promise<Part> {
 }
 
 interface ReplayOptions {
-  /** Folder for the state while it is made. Default: the system's. */
+  /** Scratch directory in which the state is built. Default: the system's temporary directory. */
   readonly scratch?: string | undefined;
   readonly onProgress?: BackupProgress;
 }
 
-/** With neither field: the newest moment. */
+/** The recovery target. With neither field set, it is the latest point in the archive. */
 interface WantedMoment {
-  /** Right after this revision. */
+  /** Restore the state as it was right after this revision. */
   readonly revision?: Revision | undefined;
-  /** With everything that was done until this time. */
+  /** Restore all changes made up to this time. */
   readonly atMs?: number | undefined;
 }
 
-/** A state that was brought back. */
+/** A state that was restored from an archive. */
 interface BroughtBack extends Omit<Replayed, 'changed'> {
   readonly clusterId: ClusterId;
-  /** Where the archive ends. The old cluster has used all slots and revisions up to here. */
+  /** The end of the archive. The old cluster has used all slots and revisions up to this point. */
   readonly newest: { readonly slot: Slot; readonly revision: Revision };
-  /** When its revision was made. Null: before the base that was used. */
+  /** When the state's revision was created. Null if that was before the base backup that was used. */
   readonly changedMs: number | null;
   /** Closes the state and removes it. */
   close(): Promise<void>;
@@ -238,7 +245,7 @@ async function bringBackTo(
   }
 }
 
-/** Where a base is damaged, the one before it and more of the log make the same state. */
+/** If a base backup is damaged, falls back to the previous one, which yields the same state with more of the log. */
 async function replayFrom(
   folder: ArchiveFolder,
   { base: wanted, stretch }: Way,
@@ -258,8 +265,8 @@ async function replayFrom(
 }
 
 /**
- * Makes a new cluster of the state, as `restoreBackup` does of a backup.
- * @param revisionStep default: as for a backup, above the end of the archive
+ * Creates a new cluster from the restored state, as `restoreBackup` does from a backup.
+ * @param revisionStep default: the same step as for a backup, counted from the end of the archive
  * @throws BackupError, StoreError
  */
 export async function seedBroughtBack(

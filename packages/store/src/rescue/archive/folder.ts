@@ -1,12 +1,12 @@
 /**
- * The files of an archive. Every one but `progress.json` is written once, under a temporary name, and synced before it
- * gets its own. So other programs can copy the folder at any time.
+ * The directory layout of an archive. Every file except `progress.json` is written once under a temporary name, synced,
+ * and then renamed. So other programs can copy the directory at any time.
  *
- *     archive.json                 the cluster, and a name for this archive that no other has
- *     base-SLOT.backup             a backup of the state after this slot (backup-format.ts)
- *     log-FIRST-LAST.part          what was chosen in these slots (log-format.ts)
- *     progress.json                until when nothing is missing, written again and again. Not needed
- *     lock/                        belongs to the process that writes
+ *     archive.json                 the cluster id, and a unique name for this archive
+ *     base-SLOT.backup             base backup: the state after this slot (backup-format.ts)
+ *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
+ *     progress.json                the time up to which the archive is complete; rewritten often, and optional
+ *     lock/                        held by the writing process
  */
 import { randomBytes } from 'node:crypto';
 import { createReadStream } from 'node:fs';
@@ -35,7 +35,7 @@ const UNFINISHED = '.unfinished';
 const DIGITS = 16;
 const BASE = /^base-(\d{16})\.backup$/;
 const PART = /^log-(\d{16})-(\d{16})\.part$/;
-/** Nobody else may read the archive: it holds all data of the cluster. */
+/** Only the owner may read the archive, because it holds all of the cluster's data. */
 const OWNER_ONLY = { file: 0o600, folder: 0o700 };
 
 export interface BaseName {
@@ -49,9 +49,9 @@ export interface PartName {
   readonly last: Slot;
 }
 
-/** What `archive run` knew when it last wrote this file. */
+/** The progress of `archive run` when it last wrote `progress.json`. */
 export interface Progress {
-  /** Everything that was chosen until then is in the archive, or will be within seconds. */
+  /** Everything chosen up to this time is in the archive, or will be within seconds. */
   readonly completeMs: number;
   readonly revision: number;
   readonly slot: Slot;
@@ -63,7 +63,10 @@ export const partName = (first: Slot, last: Slot): string => `log-${padded(first
 export class ArchiveFolder {
   constructor(readonly path: string) {}
 
-  /** The cluster that it is of; null: the folder is empty or new. @throws ArchiveError no-archive, newer-format */
+  /**
+   * The cluster that the archive belongs to; null if the directory is empty or new.
+   * @throws ArchiveError no-archive, newer-format
+   */
   async clusterId(): Promise<ClusterId | null> {
     const text = await this.#identity();
     if (text === null) {
@@ -88,7 +91,7 @@ export class ArchiveFolder {
     await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
   }
 
-  /** Under this name the replicas keep their log for it. */
+  /** The name under which the replicas keep an archive spool of their log for this archive. */
   async name(): Promise<string> {
     const { name, clusterId } = objectIn((await this.#identity()) ?? '');
     return String(name ?? clusterId);
@@ -98,7 +101,7 @@ export class ArchiveFolder {
     return readFile(join(this.path, IDENTITY), 'utf8').catch(ifMissing(null));
   }
 
-  /** Bases and parts, each ascending. */
+  /** Base backups and log segments, each in ascending order. */
   async list(): Promise<{ readonly bases: readonly BaseName[]; readonly parts: readonly PartName[] }> {
     const bases: BaseName[] = [];
     const parts: PartName[] = [];
@@ -115,7 +118,7 @@ export class ArchiveFolder {
     return (await stat(join(this.path, name))).size;
   }
 
-  /** Reads a file piece by piece. */
+  /** Reads a file in chunks. */
   async *read(name: string): AsyncGenerator<Buffer> {
     yield* createReadStream(join(this.path, name), { highWaterMark: 1024 * 1024 });
   }
@@ -144,7 +147,7 @@ export class ArchiveFolder {
     }
   }
 
-  /** Begins a file that appears when it is whole. */
+  /** Starts writing a file that appears atomically, once it is complete. */
   async begin(name: string): Promise<NewFile> {
     const unfinished = join(this.path, `${name}${UNFINISHED}`);
     await rm(unfinished, { force: true });
@@ -156,7 +159,7 @@ export class ArchiveFolder {
     await syncFolder(this.path);
   }
 
-  /** Creates the folder, and removes what a killed process did not finish. Only for the holder of the lock. */
+  /** Removes the unfinished files that a killed process left behind. The caller must hold the lock. */
   async tidy(): Promise<void> {
     for (const name of await readdir(this.path))
       if (name.endsWith(UNFINISHED)) await rm(join(this.path, name), { force: true });
@@ -174,9 +177,7 @@ export class ArchiveFolder {
     return isWhole ? ({ completeMs, revision, slot } as Progress) : null;
   }
 
-  /**
-   * Writes the file without a sync: after a power failure, the parts themselves show how far the archive is.
-   */
+  /** Writes the file without a sync: after a power failure, the log segments themselves show the archive's progress. */
   async noteProgress(progress: Progress): Promise<void> {
     const path = join(this.path, PROGRESS);
     await writeFile(`${path}${UNFINISHED}`, `${JSON.stringify(progress)}\n`, { mode: OWNER_ONLY.file });
@@ -184,7 +185,7 @@ export class ArchiveFolder {
   }
 }
 
-/** A file that is not there yet. */
+/** A file that is being written under a temporary name. */
 export class NewFile {
   constructor(
     private readonly folder: string,
@@ -197,7 +198,7 @@ export class NewFile {
     for (let at = 0; at < bytes.length; ) at += (await this.file.write(bytes, at)).bytesWritten;
   }
 
-  /** @param name another name than the file was begun with */
+  /** @param name the final name, if it differs from the one that the file was started with */
   async commit(name = this.name): Promise<void> {
     await this.file.sync();
     await this.file.close();
@@ -235,7 +236,7 @@ function objectIn(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Is it the error of a file that is not there? */
+/** True for a "file not found" error (ENOENT). */
 export function isMissing(error: unknown): boolean {
   return error instanceof Error && 'code' in error && error.code === 'ENOENT';
 }
@@ -247,12 +248,15 @@ function ifMissing<T>(value: T): (error: unknown) => T {
   };
 }
 
-// Keeps a second writer away from an archive. The lock is that of an empty LevelDB: the system releases it when the process
-// ends, however that happens.
+// A lock that allows only one writer per archive. It is the file lock of an empty LevelDB, so the operating system
+// releases it however the process exits.
 
 const OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
 
-/** Returns what releases the lock. @throws ArchiveError locked, StoreError */
+/**
+ * Returns a function that releases the lock.
+ * @throws ArchiveError locked, StoreError
+ */
 export async function lockArchive(path: string): Promise<() => Promise<void>> {
   try {
     const held = await LevelStore.open(join(path, 'lock'), OPTIONS);

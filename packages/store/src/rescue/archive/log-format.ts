@@ -1,15 +1,15 @@
 /**
- * The chosen log as bytes, as replicas send it (GET /v1/log) and as archives keep it:
+ * The binary format of the chosen log, as replicas stream it (GET /v1/log) and as archives store it:
  *
  *     magic (8): "kvd log\n"
  *     block, block, … (blocks.ts); the bodies are MessagePack, except that of the end:
  *
- *     kind 1   origin: who sends what follows. First, and again where another replica went on
- *     kind 2   entry: a slot and its value, in order and without a gap
- *     kind 3   state: what the replica's state was after the last slot. Whoever replays the log compares
- *     kind 4   complete, only sent: everything that was chosen this many ms ago has been sent
- *     kind 5   end, only in files: last slot (8) | time of the latest batch (8) | time until which nothing is missing (8) |
- *              revision after the last slot, 0 if it is not known (8) | SHA-256 of everything before the end (32)
+ *     kind 1   origin: the replica that sends what follows. Comes first, and again wherever another replica took over
+ *     kind 2   entry: a slot and its value, in order and without gaps
+ *     kind 3   state: the replica's revision and state hash after the last slot, which a replay is verified against
+ *     kind 4   complete, only in streams: everything that was chosen this many ms ago has been sent
+ *     kind 5   end, only in files: last slot (8) | time of the latest batch (8) | time up to which it is complete (8) |
+ *              revision after the last slot, 0 if unknown (8) | SHA-256 of everything before the end (32)
  */
 import type { ClusterId, ReplicaId, Slot, Value } from '@kvd/paxos';
 import {
@@ -57,7 +57,7 @@ export const END_BYTES = BLOCK_HEADER_BYTES + END_BODY_BYTES;
 interface LogOrigin {
   readonly clusterId: ClusterId;
   readonly replicaId: ReplicaId;
-  /** The version of kvd whose code made the replica's state. */
+  /** The version of kvd that produced the replica's state. */
   readonly version: string;
   /** The first slot that follows. */
   readonly firstSlot: Slot;
@@ -129,16 +129,16 @@ export interface ReadItem {
   readonly bytes: Buffer;
 }
 
-/** Cuts the bytes of a log into items as they arrive. */
+/** A streaming decoder that splits a log into items. */
 export class LogDecoder {
   readonly #blocks = new BlockReader(LOG_FILE);
 
-  /** Are there bytes that belong to no whole item? */
+  /** True if the input so far ends in the middle of the magic or of an item. */
   get isInside(): boolean {
     return !this.#blocks.hasMagic || this.#blocks.pendingBytes > 0;
   }
 
-  /** @throws ArchiveError damaged, newer-format, or no-archive where this is no log */
+  /** @throws ArchiveError damaged, newer-format, or no-archive if the input is not a log */
   *push(bytes: Buffer): Generator<ReadItem> {
     for (const block of this.#blocks.push(bytes)) yield { item: decodeLogItem(block), bytes: block.bytes };
   }
@@ -160,14 +160,14 @@ export function decodeLogItem({ kind, body }: Block): LogItem {
         return { type: 'end', ...endOf(body) };
     }
   } catch (error) {
-    // The checksum was right, so it is what was written.
+    // The checksum was valid, so this is not corruption.
     if (error instanceof KvdError) throw newer(error.message);
     throw error;
   }
   throw newer(`a block of kind ${kind}`);
 }
 
-/** When the leader proposed the value. Undefined: it is no batch. */
+/** When the leader proposed the value. Undefined if the value is not a batch. */
 export function stampOf(value: Value): Stamp | undefined {
   return value.type === 'batch' ? decodeBatch(value.bytes) : undefined;
 }

@@ -1,4 +1,4 @@
-/** Finds the slot that was the last one at some time. */
+/** Resolves a recovery target time to the last slot as of that time. */
 import type { Slot } from '@kvd/paxos';
 import { searchByTime, type Stamp, timeText } from '../../running/index.js';
 import { ArchiveError } from '../../errors.js';
@@ -7,16 +7,16 @@ import { stampOf } from './log-format.js';
 import { readPart } from './parts.js';
 import { notInArchive, type Part, type Stretch } from './timeline.js';
 
-/** The times of a batch. */
+/** The timestamps of a batch, with its slot. */
 interface SlotStamp extends Stamp {
   readonly slot: Slot;
 }
 
-/** What was done up to some time. */
+/** The result of looking up a time in the archived log. */
 interface SlotsAt {
-  /** The last slot; several, ascending, where that cannot be decided. */
+  /** The last slot as of that time. If that is ambiguous, all candidates in ascending order. */
   readonly slots: readonly Slot[];
-  /** It may also be before the beginning of the archive. */
+  /** True if the time may also lie before the start of the archive. */
   readonly mayBeOlder: boolean;
   /** When a batch was proposed. */
   readonly timeOf: (stamp: Stamp) => number;
@@ -29,7 +29,7 @@ export async function slotsAt(
   atMs: number,
 ): Promise<SlotsAt> {
   const parts = stretches.flatMap((stretch) => stretch.parts);
-  /** The batches of a part, without those that the part before has, too. */
+  /** The batches of a segment, excluding those that the previous segment also contains. */
   async function* batches(at: number): AsyncGenerator<SlotStamp> {
     const { last = 0 } = parts[at - 1] ?? {};
     for await (const item of readPart(folder, parts[at] as Part)) {
@@ -37,7 +37,7 @@ export async function slotsAt(
       if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
     }
   }
-  /** Slots that cannot be read. They matter only if the moment may be among them. */
+  /** Unreadable slots. They matter only if the recovery target may be among them. */
   const damages: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
   const { stamps, timesMs, found } = await searchByTime<SlotStamp>(
     {
@@ -55,7 +55,7 @@ export async function slotsAt(
         const { completeMs, last: end } = parts[part] as Part;
         try {
           for await (const stamp of batches(part)) {
-            // The times are those of a tick, so many batches have the same.
+            // Timestamps advance once per tick, so many batches share one.
             if (all.at(-1)?.wallMs === stamp.wallMs) all.pop();
             all.push(stamp);
           }
@@ -80,7 +80,7 @@ export async function slotsAt(
   const first = stretches[0]?.bases[0];
   const slots = found.flatMap((index) => {
     const nextSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
-    // What was done last may be older than the archive.
+    // The last change before the target time may be older than the archive.
     const isOfBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
     const slot = Math.max(stamps[index]?.slot ?? 0, isOfBase ? first.slot : 0);
     const stretch = stretches.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);

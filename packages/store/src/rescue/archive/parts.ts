@@ -1,4 +1,4 @@
-/** Makes and reads the parts of an archived log. */
+/** Writes and reads the segments (`.part` files) of an archived log. */
 import { createHash } from 'node:crypto';
 import type { Slot } from '@kvd/paxos';
 import { openBlock } from '../../bytes/blocks.js';
@@ -18,7 +18,7 @@ import {
   stampOf,
 } from './log-format.js';
 
-/** Gathers items of the log until they are worth a file. */
+/** Buffers log items until there are enough for a segment file. */
 export class PartBuilder {
   first: Slot = 0;
   last: Slot = 0;
@@ -32,7 +32,7 @@ export class PartBuilder {
     this.#pieces.push(origin);
   }
 
-  /** Returns a builder for the part that follows this one. */
+  /** Returns a builder for the next segment. */
   next(): PartBuilder {
     return new PartBuilder(this.origin);
   }
@@ -41,7 +41,7 @@ export class PartBuilder {
     return this.first === 0;
   }
 
-  /** Slots come in order and without a gap. */
+  /** Slots must be added in order and without gaps. */
   add({ item, bytes }: ReadItem): void {
     if (item.type === 'entry') {
       if (this.isEmpty) this.first = item.slot;
@@ -54,7 +54,10 @@ export class PartBuilder {
     this.bytes += bytes.length;
   }
 
-  /** Writes the file. @param completeMs nothing is missing that was chosen until then */
+  /**
+   * Writes the segment file.
+   * @param completeMs everything chosen up to this time is in the archive
+   */
   async write(folder: ArchiveFolder, completeMs: number): Promise<PartName> {
     const name = partName(this.first, this.last);
     const content = Buffer.concat([LOG_MAGIC, ...this.#pieces]);
@@ -70,7 +73,10 @@ export class PartBuilder {
   }
 }
 
-/** Reads the end of a part alone. @throws ArchiveError damaged */
+/**
+ * Reads only the end block of a segment.
+ * @throws ArchiveError damaged
+ */
 export async function endOfPart(folder: ArchiveFolder, part: PartName): Promise<LogEnd> {
   const tail = await folder.tail(part.name, END_BYTES);
   try {
@@ -87,7 +93,7 @@ export async function* readPart(folder: ArchiveFolder, part: PartName): AsyncGen
 }
 
 /**
- * Yields what is in a part. It is certainly what was written only once the last item has come.
+ * Yields the items of a segment. Its integrity is confirmed only once the last item has been yielded.
  * @throws ArchiveError damaged, newer-format
  */
 export async function* blocksOf(folder: ArchiveFolder, part: PartName): AsyncGenerator<ReadItem> {

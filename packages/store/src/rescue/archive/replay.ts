@@ -1,7 +1,7 @@
 /**
- * Brings a state back: a base, and after it what the log did until the moment that is wanted. The state is compared with
- * what the replicas had, wherever the log tells that. Where it does not at the wanted moment itself, the log is
- * replayed on to the next such place. That is done in memory and then dropped.
+ * Point-in-time recovery: installs a base backup and replays the archived log up to the recovery target. The state is
+ * verified against the replicas' state hashes wherever the log records one. If there is none at the target itself, the
+ * replay continues in memory to the next one, and those extra changes are then discarded.
  */
 import type { Slot } from '@kvd/paxos';
 import { ApplyError } from '@kvd/replica';
@@ -28,10 +28,12 @@ import type { Moment, Way } from './timeline.js';
 
 const FLUSH_KEYS = 20_000;
 const FLUSH_BYTES = 32 * 1024 * 1024;
-/** The most bytes of the log that are replayed beyond the moment, only to compare. */
+/** Maximum number of log bytes replayed past the target, only for verification. */
 const BEYOND_BYTES_MAX = 32 * 1024 * 1024;
 
-/** More than any slot makes. Commands are decoded twice only so near to the wanted revision. */
+/**
+ * More revisions than any slot creates. Commands are decoded twice only within this distance of the target revision.
+ */
 const NEAR_REVISIONS = 100_000;
 
 type Entry = Extract<LogItem, { type: 'entry' }>;
@@ -39,15 +41,15 @@ type Entry = Extract<LogItem, { type: 'entry' }>;
 export interface Replayed {
   /** The caller closes it. */
   readonly state: KvState;
-  /** The last slot after which the state was found to equal that of the replicas; 0: none was compared. */
+  /** The last slot after which the state was verified to match the replicas' state; 0 if none was compared. */
   readonly comparedThrough: Slot;
-  /** The times of the batch that made its revision. Undefined: it is older than the base. */
+  /** Timestamps of the batch that created the state's revision. Undefined if that is older than the base backup. */
   readonly changed: Stamp | undefined;
 }
 
 /**
- * Makes the state in `scratch`, a new folder.
- * @throws ArchiveError damaged, differs, out-of-range; BackupError: the base is damaged
+ * Builds the state in `scratch`, a new directory.
+ * @throws ArchiveError damaged, differs, out-of-range; BackupError: the base backup is damaged
  */
 export async function replayArchive(
   folder: ArchiveFolder,
@@ -74,8 +76,8 @@ async function installBase(
   slot: Slot,
   onProgress: BackupProgress | undefined,
 ): Promise<void> {
-  // The backup's head is made for a new cluster. To replay the log, the state needs the revision and leader
-  // of the old one.
+  // The backup's head is meant for a new cluster. To replay the log, the state needs the old cluster's compact revision
+  // and leader.
   const headOf = ({ head, compactRevision, leader }: BackupHeader): StateHead => ({
     ...head,
     compactRevision,
@@ -97,13 +99,13 @@ async function* itemsAfter(folder: ArchiveFolder, { base, stretch }: Way): Async
     try {
       for await (const item of readPart(folder, part)) {
         if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
-        // A part that was joined with others is read from where the last one ended.
+        // A segment that was merged with others is read from where the previous one ended.
         if (item.type === 'entry' && item.slot <= through) continue;
         yield item;
         if (item.type === 'entry') through = item.slot;
       }
     } catch (error) {
-      // `archive run` may have joined it with others.
+      // `archive run` may have merged the segment with others.
       if (!isMissing(error)) throw error;
       ({ parts } = await folder.list());
     }
@@ -113,9 +115,9 @@ async function* itemsAfter(folder: ArchiveFolder, { base, stretch }: Way): Async
 class Replay {
   comparedThrough: Slot = 0;
   private changedBy: Entry | undefined;
-  /** The version of the program whose states are compared. */
+  /** The kvd version of the replica whose state hashes are compared. */
   private version = '';
-  /** The slot in which the wanted revision was made. Only a part of it may count. */
+  /** The entry that created the target revision. It may have to be applied only in part. */
   private last: Entry | null = null;
   private isThere = false;
   private beyondBytes = 0;
@@ -154,7 +156,7 @@ class Replay {
     const { revision } = moment;
     if (revision !== undefined && state.revision < revision)
       throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
-    // Drops what was applied in memory and not written.
+    // Discard what was applied in memory but not flushed.
     if (hasFailed || (state.appliedThrough > state.durableThrough && this.isThere))
       await asPromise<void>((done) => state.reload(done));
     if (this.last !== null) await applyOffline(state, this.last, revision);
@@ -162,8 +164,8 @@ class Replay {
   }
 
   /**
-   * Returns false if apply fails on an entry beyond the moment, which is replayed only to compare states.
-   * @throws ArchiveError apply-failed: the moment needs this entry
+   * Returns false if applying fails on an entry past the target, which is replayed only to compare states.
+   * @throws ArchiveError apply-failed: the entry is needed to reach the target
    */
   private async applyUnlessItFails(entry: Entry): Promise<boolean> {
     const { revision } = this.state;
@@ -194,7 +196,7 @@ class Replay {
     } else if (!isThere) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);
   }
 
-  /** Is the state the wanted one before this entry? */
+  /** True if the state has already reached the target before this entry. */
   private isLater(entry: Entry): boolean {
     const { revision = Number.POSITIVE_INFINITY, slot = Number.POSITIVE_INFINITY } = this.moment;
     return entry.slot > slot || this.state.revision >= revision;
@@ -220,7 +222,7 @@ class Replay {
   }
 }
 
-/** May the entry make so many revisions? Each command makes one at most, but for the end of leases. */
+/** True if the entry may create this many revisions. Each command creates at most one, except for lease expiry. */
 function mayMake({ value }: Entry, revisions: number): boolean {
   if (value.type !== 'batch' || revisions > NEAR_REVISIONS) return false;
   let most = 0;
@@ -231,7 +233,7 @@ function mayMake({ value }: Entry, revisions: number): boolean {
   return most >= revisions;
 }
 
-/** None if decoding throws. Applying the entry then reports that failure. */
+/** Returns no commands if decoding throws. Applying the entry then reports that failure. */
 function decodableCommands(bytes: Uint8Array): readonly Decoded[] {
   try {
     return decodeSlot(bytes).commands;

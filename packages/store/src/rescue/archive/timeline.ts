@@ -1,6 +1,7 @@
 /**
- * Which moments an archive can bring back. A **stretch** is a log without a gap, with the bases in it: every moment from the
- * first base on can be restored. Pure.
+ * Computes which points in time an archive can restore. A **recovery window** (`stretch`) is a contiguous run of the
+ * log together with the base backups in it: every point from its first base backup on can be restored. These are pure
+ * functions.
  */
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
@@ -12,7 +13,7 @@ export interface Base extends BaseName {
   readonly revision: Revision;
   /** When it was taken. */
   readonly wallMs: number;
-  /** The version of kvd whose code made the state. */
+  /** The version of kvd that produced the state. */
   readonly version: string;
   readonly bytes: number;
 }
@@ -27,24 +28,24 @@ export interface Part extends PartName {
 export interface Stretch {
   /** Ascending, at least one. */
   readonly bases: readonly Base[];
-  /** Ascending, each where the one before ends. */
+  /** In ascending order, without gaps between them. */
   readonly parts: readonly Part[];
   readonly lastSlot: Slot;
-  /** The highest revision that is known to be in it. */
+  /** The highest revision known to be in the window. */
   readonly revision: Revision;
-  /** May there be higher revisions? */
+  /** True if the window may contain higher revisions. */
   readonly isOpen: boolean;
-  /** Everything that was chosen between the first base and this time is in the archive. */
+  /** Everything chosen between the first base backup and this time is in the archive. */
   readonly completeMs: number;
 }
 
-/** The moment to bring back: right after a revision or a slot. With neither field: the newest. */
+/** The recovery target: right after a revision or a slot. With neither field set, it is the latest point. */
 export interface Moment {
   readonly revision?: Revision | undefined;
   readonly slot?: Slot | undefined;
 }
 
-/** Returns the stretches, ascending. Parts without an earlier base are left out. */
+/** Returns the recovery windows in ascending order. Segments without an earlier base backup are left out. */
 export function stretchesOf(
   bases: readonly Base[],
   parts: readonly Part[],
@@ -54,9 +55,9 @@ export function stretchesOf(
   const ordered = [...parts].sort((a, b) => a.first - b.first || b.last - a.last);
   for (const part of ordered) {
     const chain = chains.at(-1);
-    // Joined parts may still lie beside those that they are made of.
+    // A merged segment may still coexist with the segments that it was built from.
     if (chain !== undefined && part.last <= chain.last) continue;
-    // Parts may overlap: the second one came from a replica that was behind.
+    // Segments may overlap if the second one came from a lagging replica.
     if (chain !== undefined && part.first <= chain.last + 1) {
       chain.parts.push(part);
       chain.last = part.last;
@@ -72,8 +73,7 @@ export function stretchesOf(
     .sort((a, b) => a.first - b.first)
     .map((chain, i, { length }) => {
       const all = [...chain.bases, ...chain.parts];
-      // While nothing new is in the log, no part is written. Then `progress` says that the archive is up to
-      // date.
+      // No segment is written while the log is idle. `progress` then shows that the archive is up to date.
       const isQuiet = progress !== null && i === length - 1 && progress.slot <= chain.last;
       return {
         bases: chain.bases,
@@ -81,7 +81,7 @@ export function stretchesOf(
         lastSlot: chain.last,
         revision: highest(all, 'revision'),
         isOpen: chain.parts.at(-1)?.revision === 0,
-        // Later bases do not count: the clock of their replica may have been ahead.
+        // Later base backups are ignored, because their replica's clock may have been fast.
         completeMs: Math.max(
           isQuiet ? progress.completeMs : 0,
           chain.bases[0]?.wallMs ?? 0,
@@ -96,7 +96,10 @@ export interface Way {
   readonly stretch: Stretch;
 }
 
-/** The stretch that has the moment, and the base to begin with. @throws ArchiveError out-of-range */
+/**
+ * Finds the recovery window that contains the target, and the base backup to start from.
+ * @throws ArchiveError out-of-range
+ */
 export function wayTo(stretches: readonly Stretch[], { revision, slot }: Moment): Way {
   const stretch =
     revision === undefined

@@ -1,6 +1,6 @@
 /**
- * Keeps the number of files small: forgets what is too old, and joins small parts. A part that was joined is removed only
- * after the new one is on disk. Only the holder of the lock does this.
+ * Archive retention and compaction, which keep the number of files small: deletes expired files and merges small log
+ * segments. A merged segment is removed only after its replacement is on disk. Only the holder of the lock may do this.
  */
 import { createHash, type Hash } from 'node:crypto';
 import { type ArchiveFolder, partName } from './folder.js';
@@ -8,25 +8,25 @@ import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
 import { blocksOf } from './parts.js';
 import { type Base, highest, type Part, type Stretch } from './timeline.js';
 
-/** How many parts in a row are joined into one, at least. */
+/** Minimum number of consecutive segments that are merged into one. */
 const JOINED_MIN = 64;
 const JOINED_BYTES_MAX = 64 * 1024 * 1024;
 /** Larger files are left as they are. */
 const SMALL_BYTES = 16 * 1024 * 1024;
 /**
- * Parts that cover less than a minute are joined first, then those that cover less than an hour. So each byte
- * is written three times.
+ * Segments that cover less than a minute are merged first, then those that cover less than an hour. So each byte is
+ * written three times.
  */
 const SPANS_MS = [60_000, 3_600_000];
 
 /**
- * The files that no moment since `oldestMs` needs, when every moment before may be forgotten. Pure.
- * @param parts all of the folder, also those in no stretch
+ * The files that are not needed to restore any point since `oldestMs`. A pure function.
+ * @param parts all segments in the directory, including those outside any recovery window
  */
 export function surplusOf(bases: readonly Base[], parts: readonly Part[], oldestMs: number): string[] {
   const ascending = [...bases].sort((a, b) => a.slot - b.slot);
-  // A replica whose clock was behind must not make its base look old, and everything before it. So the clock of the archive
-  // counts, too.
+  // A replica with a slow clock must not make its base backup, and everything before it, look expired. So the archive's
+  // clock is considered too.
   let latestMs = 0;
   const isOld = ascending.map(({ slot, wallMs }) => {
     const part = parts.find(({ first, last }) => first <= slot && slot <= last);
@@ -39,7 +39,7 @@ export function surplusOf(bases: readonly Base[], parts: readonly Part[], oldest
   return [...old, ...parts.filter(({ last }) => last <= first.slot)].map(({ name }) => name);
 }
 
-/** Parts in a row that should become one; empty: there are too few. Pure. */
+/** Consecutive segments that should be merged; empty if there are too few. A pure function. */
 export function partsToJoin({ parts, bases }: Stretch): readonly Part[] {
   for (const spanMs of SPANS_MS) {
     let row: Part[] = [];
@@ -62,7 +62,10 @@ export function partsToJoin({ parts, bases }: Stretch): readonly Part[] {
   return [];
 }
 
-/** Writes the parts as one, then removes them. @throws ArchiveError damaged: one of them is */
+/**
+ * Merges the segments into one file, then removes them.
+ * @throws ArchiveError damaged: one of them is damaged
+ */
 export async function joinParts(folder: ArchiveFolder, parts: readonly Part[]): Promise<void> {
   const [first, last] = [parts[0], parts.at(-1)];
   if (first === undefined || last === undefined || first === last) return;

@@ -1,9 +1,9 @@
 /**
- * Reads a backup as its bytes arrive. It checks the checksum of every block and record, and at the end the
- * hash of the whole file and the content hash. It keeps at most one block in memory.
+ * A streaming backup decoder. It verifies the checksum of every block and record, and at the end the hash of the whole
+ * file and the content hash. It keeps at most one block in memory.
  *
- * Until `finish` has returned, only single pieces are checked. So a caller must be able to undo what it did
- * with them.
+ * Until `finish` has returned, only individual blocks have been verified. So the caller must be able to undo whatever
+ * it did with them.
  */
 import { createHash } from 'node:crypto';
 import { type Block, BlockReader, SHA256_BYTES } from '../../bytes/blocks.js';
@@ -46,8 +46,8 @@ export class BackupDecoder {
   }
 
   /**
-   * Takes bytes, and returns the blocks of records that are now complete. They are parts of a snapshot's
-   * stream. @throws BackupError
+   * Consumes bytes, and returns the record blocks that are now complete. They are chunks of a snapshot stream.
+   * @throws BackupError
    */
   push(bytes: Buffer): Buffer[] {
     this.bytes += bytes.length;
@@ -61,7 +61,10 @@ export class BackupDecoder {
     return chunks;
   }
 
-  /** To be called after the last byte. @throws BackupError damaged: the backup is cut short */
+  /**
+   * Call this after the last byte.
+   * @throws BackupError damaged: the backup is truncated
+   */
   finish(): CheckedBackup {
     const { header } = this;
     if (!this.blocks.hasMagic) throw BACKUP_FILE.foreign();

@@ -1,19 +1,19 @@
 /**
- * The bytes of a backup file (docs/BACKUP.md):
+ * The binary format of a backup file (docs/BACKUP.md):
  *
  *     magic (11): "kvd backup\n"
  *     block, block, … (blocks.ts)
  *
  *     kind 1, first        header, MessagePack: [1, cluster id, replica id, wall ms, compact revision, state head]
- *                          format 2, from LEVEL_OF_FORMAT_2 on and for archives: [2, level of the cluster, version of kvd,
+ *                          format 2, from LEVEL_OF_FORMAT_2 on and for archives: [2, cluster version, version of kvd,
  *                          cluster id, …, compact revision, leader, state head]
- *     kind 2, any number   records: a part of the stream of a snapshot (snapshot.ts), between two of its items
+ *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
  *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
  *
- * Numbers are big-endian. Records are as on disk, each with its checksum. The history is left out, and the
- * head says that nothing below its revision can be read.
+ * Numbers are big-endian. Records are stored as on disk, each with its checksum. The history is omitted, and the head
+ * marks all revisions below its own as compacted.
  *
- * The hash in the trailer shows a block that is missing, repeated or from another file. The content hash in the
+ * The hash in the trailer detects a block that is missing, duplicated or from another file. The content hash in the
  * head is compared with that of the records.
  */
 import { type ClusterId, levelOf, type ReplicaId } from '@kvd/paxos';
@@ -42,8 +42,8 @@ export const BACKUP_FILE: BlockFile = {
 /** The highest format that this program reads. */
 const BACKUP_FORMAT = 2;
 /**
- * Programs that know format 1 alone know no higher level than 4. They would take the level for damage, so they are told
- * by the format. From format 2 on, the level itself tells.
+ * Releases that read only format 1 support cluster versions up to 4. They would mistake a higher one for corruption, so
+ * the format number signals it instead. From format 2 on, the header states the cluster version.
  */
 const LEVEL_OF_FORMAT_2 = 5;
 
@@ -57,7 +57,7 @@ export const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
 
 /** Where and when the backup was taken. */
 export interface BackupHeader {
-  /** The version of kvd that made it. Format 1 does not tell: ''. */
+  /** The version of kvd that created the backup. Empty in format 1, which does not record it. */
   readonly version: string;
   readonly clusterId: ClusterId;
   /** The replica that made it. */
@@ -66,7 +66,9 @@ export interface BackupHeader {
   readonly wallMs: number;
   /** The oldest revision that the cluster could read at that time. The backup itself has no history. */
   readonly compactRevision: Revision;
-  /** The highest ballot of the batches applied. Who replays the log from here on needs it. Format 1 does not tell. */
+  /**
+   * The highest ballot of the applied batches, needed to replay the log from this point. Format 1 does not record it.
+   */
   readonly leader: LeaderBallot;
   /** Slot, revision, hashes, keys, configurations and retention, without the history. */
   readonly head: StateHead;
@@ -84,7 +86,7 @@ export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
   return blockOf(KINDS.indexOf(kind) + 1, body);
 }
 
-/** @param forArchive the log will be replayed on this state, so nothing of its head may be missing */
+/** @param forArchive the log will be replayed on this state, so its head must be stored in full */
 export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
   writer.begin();
   const level = levelOf(header.head.configurations.at(-1)?.configuration);
@@ -107,7 +109,7 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
   try {
     const fields = reader.readArrayHeader(HEADER_FIELDS_MAX, 'backup header');
     const format = reader.readUint('format');
-    // The block's checksum was right, so this is not damage.
+    // The block's checksum was valid, so this is not corruption.
     if ((format !== 1 && format !== 2) || fields !== HEADER_FIELDS[format])
       throw newer(`format ${format}, this program reads formats up to ${BACKUP_FORMAT}`);
     const level = format === 1 ? 0 : reader.readUint('level');

@@ -1,4 +1,6 @@
-/** Checks a backup, reads its keys, or makes a new cluster from it. The caller says where its bytes come from. */
+/**
+ * Verifies a backup, reads its keys, or restores it to a new cluster. The caller supplies the backup as a byte stream.
+ */
 import { type ClusterId, type ConfigurationAt, levelOf } from '@kvd/paxos';
 import type { Entry } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
@@ -17,17 +19,20 @@ import type { BackupHeader } from './backup-format.js';
 
 export type BackupBytes = AsyncIterable<Uint8Array>;
 
-/** Called with the number of keys read, and the number that the header announces. */
+/** Called with the number of keys read so far, and the total that the header declares. */
 export type BackupProgress = (keys: number, of: number) => void;
 
-/** Reads the backup to its end. @throws BackupError it is not complete */
+/**
+ * Verifies the backup by reading it to its end.
+ * @throws BackupError the backup is not intact
+ */
 export async function checkBackup(source: BackupBytes, onProgress?: BackupProgress): Promise<CheckedBackup> {
   const decoder = new BackupDecoder();
   for await (const _ of chunksOf(source, decoder, onProgress));
   return decoder.finish();
 }
 
-/** Yields the blocks of records that each piece of the source completes. */
+/** For each chunk of the source, yields the record blocks that it completes. */
 async function* chunksOf(
   source: BackupBytes,
   decoder: BackupDecoder,
@@ -41,7 +46,7 @@ async function* chunksOf(
 }
 
 interface RestoreRequest {
-  /** Must be a new one. */
+  /** Must be a new cluster id. */
   readonly clusterId: ClusterId;
   readonly members: readonly SeedMember[];
   readonly revisionStep: number;
@@ -54,9 +59,9 @@ interface Restored {
 }
 
 /**
- * Makes a new cluster from a backup, reading it once. The directories can be used only after the last byte
- * was checked. The new slots begin SLOT_STEP above those of the backup, the revisions `revisionStep` above.
- * @throws BackupError, StoreError as seedDirectories; nothing is left then
+ * Creates a new cluster from a backup, in a single pass. The directories become usable only after the last byte has
+ * been verified. The new slots start SLOT_STEP above those of the backup, and the revisions `revisionStep` above.
+ * @throws BackupError, StoreError as for seedDirectories; nothing is left behind in that case
  */
 export async function restoreBackup(
   directory: string,
@@ -66,7 +71,7 @@ export async function restoreBackup(
   const decoder = new BackupDecoder();
   const chunks = snapshotIn(source, decoder, ({ head }) => head, onProgress);
   try {
-    // The header says what the new cluster is to be like. Its chunk is kept for the first call of `next`.
+    // The header determines the new cluster's settings. Its chunk is kept for the first call of `next`.
     let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
     await first;
     const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
@@ -94,7 +99,10 @@ export async function restoreBackup(
   }
 }
 
-/** What a new cluster keeps of the old one's configuration. @throws BackupError bad-request: there is none */
+/**
+ * The settings that a new cluster inherits from the old one's configuration.
+ * @throws BackupError bad-request: there is no configuration
+ */
 export function termsOf(
   configurations: readonly ConfigurationAt[],
   what: string,
@@ -105,7 +113,10 @@ export function termsOf(
   return { alpha: latest.alpha, acceptQuorum: 0, level: levelOf(latest) };
 }
 
-/** The backup as the chunks of a snapshot. Their end comes only after the whole backup was checked. @throws BackupError */
+/**
+ * Converts the backup to snapshot chunks. The end item is yielded only after the whole backup has been verified.
+ * @throws BackupError
+ */
 export async function* snapshotIn(
   source: BackupBytes,
   decoder: BackupDecoder,
@@ -125,8 +136,8 @@ export async function* snapshotIn(
 }
 
 /**
- * Yields the entries in the order of their keys. It does not read to the end, so the backup must have been checked
- * before. @throws BackupError
+ * Yields the entries in key order. It does not read to the end, so the backup must have been verified beforehand.
+ * @throws BackupError
  */
 export async function* entriesOfBackup(
   source: BackupBytes,

@@ -1,6 +1,6 @@
 /**
- * Makes the bytes of a backup while a snapshot is read: header, records, trailer. They come in parts, so that
- * nobody has to hold the whole backup in memory. The caller sends or stores the parts.
+ * Streams a backup from a snapshot: header, records, trailer. The output comes in chunks, so the whole backup is never
+ * held in memory. The caller sends or stores the chunks.
  */
 import { createHash } from 'node:crypto';
 import type { Done } from '@kvd/replica';
@@ -21,7 +21,7 @@ export class BackupWriter {
   constructor(
     private readonly snapshot: StateSnapshot,
     private readonly origin: BackupOrigin,
-    /** Will the log be replayed on this backup, as in an archive? */
+    /** True if the log will be replayed on this backup, as in an archive. */
     private readonly forArchive = false,
   ) {}
 
@@ -37,7 +37,7 @@ export class BackupWriter {
     return this.snapshot.head.contentHash.toString();
   }
 
-  /** The next part, made from about `bytesMax` of the state; null after the last one. Errors: StoreError. */
+  /** The next chunk, built from about `bytesMax` of the state; null after the last one. Errors: StoreError. */
   next(bytesMax: number, done: Done<Buffer | null>): void {
     run(this.snapshot.store, this.part(bytesMax), done);
   }

@@ -1,4 +1,4 @@
-/** Opens the parts of a private copy of a data directory (private-copy.ts). */
+/** Opens the log and the state in a private copy of a data directory (private-copy.ts). */
 import { loadFrom, writeAll } from '../../as-promise.js';
 import {
   FileDisk,
@@ -10,7 +10,7 @@ import {
   OrderedLogStore,
 } from '../../running/index.js';
 
-/** The log must have been verified. That gave its database all that its write-ahead file had. */
+/** The log must have been verified, which also replayed its WAL into its database. */
 export async function openLog(copy: string): Promise<OrderedLogStore> {
   const disk = new FileDisk(copy);
   const store = await disk.openLog(false);
@@ -27,7 +27,7 @@ export async function openState(copy: string, options?: KvStateOptions): Promise
   return new KvState(store, await loadFrom(store, loadState), options);
 }
 
-/** Makes an empty state in `directory`. */
+/** Creates an empty state in `directory`. */
 export async function createState(directory: string, options?: KvStateOptions): Promise<KvState> {
   const store = await new FileDisk(directory).openState(true);
   await writeAll(store, formatStateOps());

@@ -1,7 +1,7 @@
 /**
- * Uses what is left of damaged states. A state that lacks only its history counts as sound. If no state is
- * sound, the best of the others is salvaged. No logs are applied to that one, because the effect of a command
- * may depend on something that is missing.
+ * Salvages damaged states. A state that lacks only its history counts as intact. If no state is intact, the best of the
+ * others is salvaged. No log is replayed on a salvaged state, because the effect of a command may depend on data that
+ * is missing.
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ import type { Survivor } from './inspect.js';
 import type { Replayed } from './replay.js';
 import { copyPresent, type SalvagedState, salvageState } from './salvage-state.js';
 
-/** Replaces states that lack only their history by sound copies. Other survivors stay as they are. */
+/** Replaces states that lack only their history with intact copies. Other survivors are unchanged. */
 export async function withoutDamagedHistory(
   survivors: readonly Survivor[],
   patience: Patience,
@@ -28,7 +28,7 @@ export async function withoutDamagedHistory(
     }
     await siftCopy(copy, siftedOf(copy), patience);
     const stateCopy = `${copy}-present`;
-    // A condemned state may be complete, but its content is wrong.
+    // A state that was marked as corrupt (condemned) may be complete, but its content is wrong.
     const isCondemned = existsSync(join(copy, 'state-condemned'));
     const state = isCondemned ? null : await withSifted(copy, (sifted) => copyPresent(sifted, stateCopy));
     if (state === null) found.push(survivor);
@@ -37,7 +37,7 @@ export async function withoutDamagedHistory(
   return found;
 }
 
-/** Salvages the state that lost least; null if no state has a complete key. */
+/** Salvages the state with the least data loss; null if no state has an intact key. */
 export async function salvageOne(survivors: readonly Survivor[]): Promise<Replayed | null> {
   const found: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
   for (const base of survivors) {
@@ -45,8 +45,8 @@ export async function salvageOne(survivors: readonly Survivor[]): Promise<Replay
     const salvaged = await withSifted(base.copy, (sifted) => salvageState(sifted, salvagedOf(base.copy)));
     if (salvaged !== null) found.push({ base, salvaged });
   }
-  // The loss is the number of lost keys, plus the revisions that another state has beyond this one: each
-  // stands for about one write.
+  // The loss is the number of lost keys, plus the number of revisions by which another state is ahead of this one. Each
+  // revision represents about one write.
   const newest = Math.max(...found.map(({ salvaged }) => salvaged.head.revision));
   const lossOf = ({ head, keysBefore, lost }: SalvagedState): number =>
     Math.max(lost, (keysBefore ?? 0) - head.keys) + newest - head.revision;

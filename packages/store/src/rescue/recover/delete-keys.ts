@@ -5,8 +5,8 @@ import { applyOffline, type KvState } from '../../running/index.js';
 import { RecoverError } from './recover-error.js';
 
 /**
- * Each key is deleted by an ordinary command in a slot of its own, so that leases, quotas and queues follow.
- * @throws RecoverError bad-key: there is no such key; apply-failed: deleting it fails, too
+ * Each key is deleted by an ordinary command in its own slot, so that leases, quotas and queues stay consistent.
+ * @throws RecoverError bad-key: there is no such key; apply-failed: deleting it also fails
  */
 export async function deleteKeys(state: KvState, keys: readonly Uint8Array[]): Promise<void> {
   const missing = keys.find((key) => key.length === 0 || state.get(key) === null);

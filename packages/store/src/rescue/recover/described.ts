@@ -1,4 +1,4 @@
-/** Describes the commands in a slot, for people who must judge what is kept and what may be lost. */
+/** Describes the commands in a slot, so that an operator can assess what is kept and what may be lost. */
 import type { Value } from '@kvd/paxos';
 import { type Command, needsOfOperation, type TxnCommand } from '@kvd/protocol';
 import { type Decoded, decodeSlot, type PlainCommand } from '../../running/index.js';
@@ -20,7 +20,7 @@ export interface DescribedCommand {
 
 export interface DescribedValue {
   readonly type: Value['type'];
-  /** By the leader's clock; null if the value has no time. */
+  /** By the leader's clock; null if the value has no timestamp. */
   readonly wallMs: number | null;
   readonly commands: readonly DescribedCommand[];
 }
@@ -33,7 +33,7 @@ export function describeValue(value: Value): DescribedValue {
     const { wallMs, commands } = decodeSlot(value.bytes);
     return { type: 'batch', wallMs, commands: commands.map((command) => describe(command, NOTHING)) };
   } catch {
-    // Decoding may be what apply fails on. The plan then names the command among those to skip.
+    // Decoding may be the reason that applying fails. The plan then lists the command among those to skip.
     return { type: 'batch', wallMs: null, commands: [] };
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Runs inspect-main.ts in a process of its own, and waits for a disk that does not answer. LevelDB may end the process
- * at a damaged table: what it reported until then counts. When something else ended it, it begins again.
+ * Runs inspect-main.ts in a child process, and waits for an unresponsive disk. LevelDB may crash the child on a corrupt
+ * table, in which case its output so far is used. If anything else terminates the child, it is restarted.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { decodeConfigurations, decodeLogEntry } from '@kvd/replica';
@@ -11,21 +11,21 @@ import { type Patience, readInProcess } from '../../running/index.js';
 import { RecoverError, type RecoverErrorKind } from './recover-error.js';
 import type { Salvaged } from './salvage.js';
 
-/** The built file, also when this module runs from its source. */
+/** The compiled file, even when this module runs from source. */
 const MAIN = fileURLToPath(new URL('../../../dist/rescue/recover/inspect-main.js', import.meta.url));
-/** A child at work prints a line at least this often. */
+/** Heartbeat interval: a working child prints a line at least this often. */
 export const ALIVE_MS = 5_000;
 const SILENT_MS_MAX = 60_000;
 const PAUSE_MS = 2_000;
 
 /** A line that the child prints. Bytes are base64. */
 export interface Finding {
-  /** What it reads now. */
+  /** The path that the child is currently reading. */
   readonly at?: string;
   /** The child could not write its result. */
   readonly failure?: string;
   readonly copied?: true;
-  /** The directory cannot be copied. `away`: its disk does not answer. */
+  /** The directory cannot be copied. `away`: its disk is unresponsive. */
   readonly refused?: { readonly kind: RecoverErrorKind | 'away'; readonly message: string };
   readonly entry?: string;
   readonly log?: Omit<Salvaged, 'configurations'> & { readonly configurations: string };
@@ -45,7 +45,7 @@ export async function copyInChild(directory: string, target: string, patience: P
   }
 }
 
-/** What can still be read of the copy's log, from `fromSlot` on. */
+/** Salvages what is still readable in the copy's log, starting at `fromSlot`. */
 export async function salvageCopy(
   copy: string,
   fromSlot: Slot,

@@ -1,11 +1,11 @@
 /**
- * Reads a private copy in a process of its own, because LevelDB may end the process at a damaged table.
+ * The child process that reads a private copy. It is a separate process because LevelDB may crash on a corrupt table.
  *
- *     node inspect-main.js COPY copy DIRECTORY     makes the copy
- *     node inspect-main.js COPY salvage SLOT       reads what is left of a damaged log, from a slot on
- *     node inspect-main.js COPY sift TARGET END    copies what is left of a damaged state, from its `first` or `last` record on
+ *     node inspect-main.js COPY copy DIRECTORY     creates the copy
+ *     node inspect-main.js COPY salvage SLOT       salvages a damaged log, starting at a slot
+ *     node inspect-main.js COPY sift TARGET END    extracts a damaged state's intact records, from the `first` or `last` one
  *
- * It prints one JSON object a line (inspect-child.ts).
+ * It prints one JSON object per line (inspect-child.ts).
  */
 import { encodeConfigurations, encodeLogEntry } from '@kvd/replica';
 import { Level } from 'level';
@@ -24,14 +24,14 @@ const [copy = '', task, argument = '', end] = process.argv.slice(2);
 
 const onOrphaned = (): void => process.exit(1);
 process.stdin.on('close', onOrphaned).resume();
-// Ctrl-C reaches the whole process group. The parent decides when the child ends.
+// Ctrl-C reaches the whole process group. The parent decides when the child exits.
 process.on('SIGINT', () => {});
 
 function report(finding: Finding): void {
   process.stdout.write(`${JSON.stringify(finding)}\n`);
 }
 
-/** What an earlier try has left is removed first. */
+/** First removes whatever an earlier attempt left behind. */
 async function copyFrom(directory: string): Promise<void> {
   rmSync(copy, { recursive: true, force: true });
   try {
@@ -70,7 +70,7 @@ async function sift(target: string, backwards: boolean): Promise<void> {
   }
 }
 
-/** Null if nothing can be read. A full disk is an error, because it says nothing about the data. */
+/** Null if nothing can be read. A full disk is an error, because it does not indicate damaged data. */
 async function openIfPossible(part: 'state' | 'values'): Promise<LevelStore | null> {
   try {
     return await openAnyhow(part);
@@ -87,7 +87,7 @@ async function openAnyhow(part: 'log' | 'state' | 'values'): Promise<LevelStore>
   try {
     return await LevelStore.open(location, options);
   } catch {
-    // The types of `level` leave it out, because browsers lack it.
+    // The types of `level` omit repair(), because browsers lack it.
     await (Level as unknown as { repair(location: string): Promise<void> }).repair(location);
     return LevelStore.open(location, options);
   }

@@ -1,7 +1,7 @@
 /**
- * Reads what a survivor's data directory says, from a private copy: whose it is, what its log proves, and
- * what its state holds. It is verified as at a start. What can still be read of a damaged log also counts as
- * evidence (judge.ts).
+ * Inspects a private copy of a surviving replica's data directory: its identity, what its log proves, and what its
+ * state holds. The copy is verified as at startup. Whatever is still readable in a damaged log also counts as evidence
+ * (judge.ts).
  */
 import {
   type Ballot,
@@ -35,20 +35,20 @@ export interface Survivor {
   readonly directory: string;
   /** Path of the private copy. */
   readonly copy: string;
-  /** Null if nothing readable names it. */
+  /** Null if no readable record identifies the replica. */
   readonly identity: Identity | null;
   /** Empty if it is not known. */
   readonly clusterId: ClusterId;
-  /** Why its log may have forgotten something; null if it was verified. */
+  /** Why its log may have lost records; null if it passed verification. */
   readonly logDamage: string | null;
   readonly promised: Ballot;
   readonly chosenThrough: Slot;
-  /** Only known of a verified log. */
+  /** The log is truncated through this slot. Known only for a verified log. */
   readonly cutThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
   /** Entries above chosenThrough. For a damaged log, see withSalvage. */
   readonly accepted: readonly LogEntry[];
-  /** Why its state cannot be used; null if it is sound, or if there is none. */
+  /** Why its state cannot be used; null if it is intact, or if there is none. */
   readonly stateDamage: string | null;
   /**
    * The damage of a state that lacked only its history and was replaced by a copy (damaged-states.ts); null
@@ -56,7 +56,7 @@ export interface Survivor {
    */
   readonly stateMended: string | null;
   readonly state: StateHead | null;
-  /** The folder that holds the state with this head, laid out as a data directory. */
+  /** The directory that holds the state with this head, laid out as a data directory. */
   readonly stateCopy: string;
 }
 
@@ -84,7 +84,7 @@ export async function inspect(directory: string, copy: string, patience: Patienc
   }
 }
 
-/** Adds what can still be read of a damaged log, from `fromSlot` on. */
+/** Adds what is still readable in a damaged log, starting at `fromSlot`. */
 export async function withSalvage(survivor: Survivor, fromSlot: Slot, patience: Patience): Promise<Survivor> {
   if (survivor.logDamage === null || !existsSync(join(survivor.copy, 'log'))) return survivor;
   const { identity, promised, chosenThrough, configurations, accepted } = await salvageCopy(
@@ -104,7 +104,7 @@ export async function withSalvage(survivor: Survivor, fromSlot: Slot, patience: 
   };
 }
 
-/** The survivor as evidence for judge(). */
+/** The survivor as evidence for `judge()`. */
 export function evidenceOf(survivor: Survivor): SurvivorLog {
   const { logDamage, promised, chosenThrough, cutThrough, state } = survivor;
   const intact = logDamage === null;

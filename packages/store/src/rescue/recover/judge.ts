@@ -1,34 +1,31 @@
 /**
- * Decides what the logs of the survivors prove after a majority was lost: which slots are chosen, which may
- * be, and where something may have been chosen and acknowledged that no survivor has. It does no I/O.
+ * Determines what the survivors' logs prove after quorum loss: which slots are chosen, which may be, and where a value
+ * that no survivor has may have been chosen and acknowledged. It does no I/O.
  *
- * There are two kinds of evidence. What a record *says* ("I accepted v at ballot b", "all is chosen through
- * n") stays true in any case: in a damaged log, in a learner's, in that of a replica that was wiped later.
- * What a log does *not* say ("I accepted nothing in slot s", "I promised nothing above b") only counts if the
- * log was verified, and if the slot's configuration names this replica and incarnation as a voter (S5). All
- * other voters of the slot count as **lost**.
+ * There are two kinds of evidence. The *presence* of a record ("accepted v at ballot b", "everything through n is
+ * chosen") is always valid evidence: in a damaged log, in a learner's log, and in that of a replica that was wiped
+ * later. The *absence* of a record ("accepted nothing in slot s", "promised nothing above b") counts only if the log
+ * was verified, and if the slot's configuration lists this replica and incarnation as a voter (S5). All other voters of
+ * the slot count as **lost**.
  *
- * Let K be the last slot that some survivor knows to be chosen. The rules are about a slot s above K. Its
- * configuration (S11) has phase-2 quorums of size q and phase-1 quorums of size p; `lost` is the number of
- * its lost voters.
+ * Let K be the last slot that some survivor knows to be chosen. The rules apply to a slot s above K. Its configuration
+ * (S11) has phase-2 quorums of size q and phase-1 quorums of size p; `lost` is the number of its lost voters.
  *
  * 1. The value is *chosen* if a survivor fetched it as chosen, or if q voters accepted it at one ballot.
- * 2. Let (b, v) be the entry with the highest ballot that any survivor holds in s. If something was chosen in
- *    s at ballot b or below, it is v, because the proposer of b had to propose it (Paxos Made Simple, P2c).
- *    So v is the value to keep.
- * 3. v *may be chosen* only if the lost voters and the survivors that hold anything in s are at least q
- *    together.
- * 4. A value that *no survivor holds* may be chosen in s only if `lost` is at least q. A survivor that had
- *    voted for it would still hold it, or by rule 2 the same value at a higher ballot. It also needs a ballot
- *    above b, for which p voters promised. So the lost voters, and the intact ones that promised more than b,
- *    must be at least p. It follows that no acknowledged write is missing if `lost` is below q.
- * 5. Slots are applied, and writes acknowledged, in order. So from the first slot on that cannot be chosen,
- *    nothing was ever acknowledged, though single later slots may be chosen.
- * 6. A survivor that accepted in s knew everything through s - alpha. So the configuration is known for every
- *    slot in which a survivor accepted something. Further slots may depend on configurations that are
- *    accepted but perhaps not chosen; there, anything that one of them allows is possible. If `lost` is at
- *    least q in slot K + 1 already, the lost replicas may have gone on without the survivors for any time,
- *    and there is no bound.
+ * 2. Let (b, v) be the entry with the highest ballot that any survivor holds in s. If a value was chosen in s at ballot
+ *   b or below, it is v, because the proposer of b had to propose it (Paxos Made Simple, P2c). So v is the value to
+ *   keep.
+ * 3. v *may be chosen* only if the lost voters and the survivors that hold anything in s together number at least q.
+ * 4. A value that *no survivor holds* may be chosen in s only if `lost` is at least q. A survivor that had voted for it
+ *   would still hold it, or by rule 2 the same value at a higher ballot. It also needs a ballot above b, which p voters
+ *   promised. So the lost voters, and the intact ones that promised more than b, must number at least p. It follows
+ *   that no acknowledged write is missing if `lost` is below q.
+ * 5. Slots are applied, and writes acknowledged, in order. So nothing was ever acknowledged from the first slot that
+ *   cannot be chosen onward, though individual later slots may be chosen.
+ * 6. A survivor that accepted in s knew everything through s - alpha. So the configuration is known for every slot in
+ *   which a survivor accepted something. Later slots may depend on configurations that are accepted but perhaps not
+ *   chosen; there, anything that one of them allows is possible. If `lost` is already at least q in slot K + 1, the
+ *   lost replicas may have continued without the survivors indefinitely, and there is no bound.
  */
 import {
   type Ballot,
@@ -51,29 +48,30 @@ import {
 /** The evidence of one survivor. */
 export interface SurvivorLog {
   readonly identity: Identity;
-  /** True if the log was verified. Then anything it does not say did not happen. */
+  /** True if the log was verified. Anything that it does not record then did not happen. */
   readonly intact: boolean;
   readonly promised: Ballot;
-  /** Every slot through this one is chosen, as a verified log or state says. */
+  /** Every slot through this one is chosen, according to a verified log or state. */
   readonly knownThrough: Slot;
-  /** Every slot through this one is chosen, as a damaged log says. It may have lost the values. */
+  /** Every slot through this one is chosen, according to a damaged log, which may have lost the values. */
   readonly claimedThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
-  /** Entries above knownThrough. Of a damaged log, those that can still be read. */
+  /** Entries above knownThrough. For a damaged log, those that are still readable. */
   readonly accepted: readonly LogEntry[];
 }
 
 /**
- * `chosen`: proven. `may-be-chosen`: possible, and no other value can be chosen at the ballots that survivors
- * know. `not-chosen`: too few voters can have accepted it. `nothing-here`: no survivor holds anything in the
- * slot.
+ * - `chosen`: proven.
+ * - `may-be-chosen`: possible, and no other value can be chosen at the ballots that survivors know.
+ * - `not-chosen`: too few voters can have accepted it.
+ * - `nothing-here`: no survivor holds anything in the slot.
  */
 export type Verdict = 'chosen' | 'may-be-chosen' | 'not-chosen' | 'nothing-here';
 
 export interface SlotVerdict {
   readonly slot: Slot;
   readonly verdict: Verdict;
-  /** The value to keep: known to be chosen, else of the highest ballot. Null if there is none. */
+  /** The value to keep: one known to be chosen, otherwise the one with the highest ballot. Null if there is none. */
   readonly entry: LogEntry | null;
   /** Voters of the slot that accepted it at that ballot. */
   readonly holders: readonly ReplicaId[];
@@ -82,7 +80,7 @@ export interface SlotVerdict {
   readonly lost: number;
   /** True if a value may have been chosen here that no survivor holds. */
   readonly unseen: boolean;
-  /** False from the first slot on that cannot be chosen: nothing there was acknowledged. */
+  /** False from the first slot that cannot be chosen onward: nothing there was acknowledged. */
   readonly acknowledged: boolean;
 }
 
@@ -93,7 +91,7 @@ export interface Judgement {
   readonly provenThrough: Slot;
   /** All slots from knownThrough + 1 to the last one in which a survivor holds anything. */
   readonly slots: readonly SlotVerdict[];
-  /** Slots that may hold acknowledged writes no survivor has; `last` is null without a bound. */
+  /** Slots that may hold acknowledged writes that no survivor has; `last` is null if there is no bound. */
   readonly unseen: { readonly first: Slot; readonly last: Slot | null } | null;
   /** The last slot up to which there is a value to keep in every slot. */
   readonly keepThrough: Slot;
@@ -196,7 +194,9 @@ class SurvivorJudge {
     };
   }
 
-  /** Applies rules 1 to 3. `configuration` is null if only a learner or a damaged log tells of the slot. */
+  /**
+   * Applies rules 1 to 3. `configuration` is null if the only evidence for the slot is from a learner or a damaged log.
+   */
   private weigh(
     slot: Slot,
     entry: LogEntry | null,
@@ -241,7 +241,7 @@ class SurvivorJudge {
     return known === null ? proposed : [known, ...proposed];
   }
 
-  /** Applies rule 5: looks up to the first slot that cannot be chosen. */
+  /** Applies rule 5: scans up to the first slot that cannot be chosen. */
   private unseenSlots(slots: readonly SlotVerdict[]): Judgement['unseen'] {
     let first: Slot | null = null;
     let last: Slot = 0;
@@ -273,7 +273,7 @@ class SurvivorJudge {
     return this.held.get(slot) ?? [];
   }
 
-  /** Includes voters with damaged logs: it stays true that they accepted. */
+  /** Includes voters with damaged logs, because a recorded acceptance remains valid evidence. */
   private votersAt(configuration: Configuration, slot: Slot, ballot: Ballot): ReplicaId[] {
     const holders = this.heldIn(slot).filter(
       ({ entry }) => !entry.chosen && sameBallot(entry.ballot, ballot),

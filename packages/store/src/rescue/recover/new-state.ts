@@ -1,4 +1,4 @@
-/** Writes a state from records of another one, and computes its hashes. */
+/** Builds a state from the records of another one, and computes its hashes. */
 import type { Hash64 } from '../../bytes/content-hash.js';
 import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
 import {
@@ -20,9 +20,9 @@ const PAGE_RECORDS = 1024;
 const PAGE_BYTES = 1024 * 1024;
 
 /**
- * Makes a state in `directory`, laid out as in a data directory. `fill` adds the records and returns the
- * head; the content hash and the number of keys are filled in here. Returns the head as written. @throws
- * StoreError
+ * Creates a state in `directory`, laid out as in a data directory. `fill` adds the records and returns the head; the
+ * content hash and the number of keys are filled in here. Returns the head as written.
+ * @throws StoreError
  */
 export async function writeState(
   directory: string,
@@ -53,7 +53,10 @@ export class NewState {
     return this.records.contentHash();
   }
 
-  /** Adds a record by its logical key. Its value must be in it. @throws StoreError */
+  /**
+   * Adds a record by its logical key. Its value must be inline.
+   * @throws StoreError
+   */
   async add(logical: Buffer, record: Buffer): Promise<void> {
     this.records.add(logical, record);
     this.ops.push({ key: stateKey(this.generation, logical), value: record });
@@ -61,7 +64,7 @@ export class NewState {
     if (this.ops.length >= PAGE_RECORDS || this.bytes >= PAGE_BYTES) await this.write();
   }
 
-  /** Writes the head last, because a state without a head does not count. */
+  /** Writes the head last, because a state without a head is not valid. */
   async finish(head: StateHead): Promise<StateHead> {
     const { records, generation } = this;
     records.finish();

@@ -1,4 +1,4 @@
-/** Describes what a recovery would do and what may be lost, as data for kvctl and other programs. */
+/** The recovery plan: what a disaster recovery would do and what may be lost, as data for kvctl and other programs. */
 import {
   type ClusterId,
   ConfigurationHistory,
@@ -30,7 +30,7 @@ export interface PlannedDirectory {
   readonly stateDamage: string | null;
   /** The damage of a state that lacked only its history (damaged-states.ts); null if there was none. */
   readonly stateMended: string | null;
-  /** COUNTER.REPLICA. */
+  /** The promised ballot, as COUNTER.REPLICA. */
   readonly promised: string;
   readonly chosenThrough: Slot;
   readonly cutThrough: Slot;
@@ -94,15 +94,15 @@ export interface RecoveryPlan {
   /** Slots that may hold acknowledged writes that no survivor has. */
   readonly unseen: SlotRange | null;
   /**
-   * Slots that are known to be chosen but missing in the recovered state. Nothing readable has them, or
-   * `salvaged` is a state to which no log can be applied.
+   * Slots that are known to be chosen but are missing from the recovered state. Either no readable log has them, or the
+   * state was `salvaged`, so that no log can be replayed on it.
    */
   readonly outOfReach: SlotRange | null;
-  /** The commands that the recovered state lacks, because apply fails on them or the operator named them. */
+  /** The commands omitted from the recovered state, because applying them fails or the operator asked to skip them. */
   readonly skipped: readonly SkippedCommand[];
   /** The recovered state has every acknowledged write up to this revision. */
   readonly safeThroughRevision: number;
-  /** The survivor that knows most to be chosen; null if none knows anything. */
+  /** The survivor with the longest prefix known to be chosen; null if none knows of any chosen slot. */
   readonly startFrom: { readonly directory: string; readonly replicaId: ReplicaId | null } | null;
   /** The state with which a new cluster would begin; null if none can be made. */
   readonly recovered: {
@@ -114,11 +114,11 @@ export interface RecoveryPlan {
     readonly stateHash: string;
     readonly contentHash: string;
   } | null;
-  /** Null if the recovered state is complete. Else it was salvaged, because no state is sound. */
+  /** Null if the recovered state is complete. Otherwise it was salvaged, because no state is intact. */
   readonly salvaged: {
     readonly directory: string;
     readonly keys: number;
-    /** Number of keys it once had; null if that is not known. */
+    /** Number of keys before the damage; null if unknown. */
     readonly keysBefore: number | null;
     /** Number of keys known to be lost, and the first of them. More may be missing. */
     readonly lost: number;
@@ -245,7 +245,7 @@ function safeRevision(replayed: Replayed | null, unseen: Judgement['unseen']): n
   return unseen === null ? state.revision : (revisions.get(unseen.first - 1) ?? state.revision);
 }
 
-/** The survivor that knows most. All agree on what is chosen, so it knows everything that the others know. */
+/** The most up-to-date survivor. All agree on what is chosen, so its chosen prefix includes those of the others. */
 function startFrom(survivors: readonly Survivor[]): RecoveryPlan['startFrom'] {
   const knows = ({ logDamage, chosenThrough, state }: Survivor): [Slot, Slot] => {
     const applied = state?.appliedThrough ?? 0;

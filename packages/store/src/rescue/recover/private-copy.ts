@@ -1,9 +1,9 @@
 /**
- * Makes a private copy of a data directory. LevelDB writes when it opens a database, so a recovery never
- * opens the original. It holds the lock that a replica would hold, and copies the files.
+ * Makes a private copy of a data directory. LevelDB writes when it opens a database, so recovery never opens the
+ * original. Instead it takes the lock that a replica would hold, and copies the files.
  *
- * To take the lock, it opens a database of its own whose LOCK is a symbolic link to the original's. LevelDB
- * then locks the original file without changing its content or time.
+ * To take the lock, it opens a separate database whose LOCK is a symbolic link to the original's. LevelDB then locks
+ * the original file without changing its content or timestamp.
  */
 import {
   closeSync,
@@ -32,12 +32,12 @@ const PIECE_BYTES = 1024 * 1024;
 const PAGE_BYTES = 4096;
 /** One of these must exist in the data directory of a replica. */
 const SIGNS = ['identity.json', 'acknowledged', ...PARTS];
-/** Large files of no use here; and LOCK: closing it would release our lock (POSIX). */
+/** Large files that recovery does not need, and LOCK, because closing it would release our lock (POSIX). */
 const LEFT_OUT = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
 
 /**
- * Copies `directory` to `target`, which must not exist. `reads` is called with what is read next.
- * @throws RecoverError no-directory, locked, io; StoreError away: it can read nothing
+ * Copies `directory` to `target`, which must not exist. `reads` is called with each path before it is read.
+ * @throws RecoverError no-directory, locked, io; StoreError away: the disk cannot read anything
  */
 export async function copyPrivately(
   directory: string,
@@ -52,10 +52,10 @@ export async function copyPrivately(
   try {
     for (const part of PARTS) {
       const lock = join(original, part, 'LOCK');
-      // Without the file, nobody has the database open. Trying to lock it would create the file.
+      // Without the file, no process has the database open. Trying to lock it would create the file.
       if (existsSync(lock)) locks.push(await holdLock(directory, lock, `${target}-${part}-lock`));
     }
-    // Where the disk cannot read, the copy has zeros, if it can read elsewhere. The original is never written.
+    // Unreadable regions become zeros in the copy, provided the disk can read elsewhere. The original is never written.
     const onGap = (): void => tryDisk(original, false);
     for (const name of readdirSync(original))
       await copyReadable(join(original, name), join(target, name), { reads, onGap });
@@ -69,11 +69,11 @@ export async function copyPrivately(
 
 interface Copying {
   readonly reads: (path: string) => void;
-  /** Called where the disk cannot read. */
+  /** Called for an unreadable region. */
   readonly onGap: () => void;
 }
 
-/** Copies files, folders, and the targets of links. */
+/** Copies files, directories, and the targets of links. */
 async function copyReadable(from: string, to: string, copying: Copying): Promise<void> {
   if (LEFT_OUT.has(basename(from))) return;
   copying.reads(from);
@@ -92,7 +92,7 @@ async function copyFile(from: string, to: string, copying: Copying): Promise<voi
     for (let position = 0, length = piece.length; length === piece.length; position += length) {
       length = readSalvaging(source, piece, position, copying);
       writeSync(target, piece, 0, length);
-      // Gives timers a turn.
+      // Yield to the event loop, so that timers can fire.
       await setImmediate();
     }
   } finally {
@@ -101,7 +101,7 @@ async function copyFile(from: string, to: string, copying: Copying): Promise<voi
   }
 }
 
-/** As readFully(). If the disk cannot read all of it, reads page by page and keeps what it gets. */
+/** Like readFully(). If part of the range is unreadable, reads page by page and fills unreadable pages with zeros. */
 function readSalvaging(file: number, piece: Buffer, position: number, { onGap }: Copying): number {
   try {
     return readFully(file, piece, position);
@@ -123,7 +123,7 @@ function readSalvaging(file: number, piece: Buffer, position: number, { onGap }:
 }
 
 async function holdLock(directory: string, lock: string, place: string): Promise<LevelStore> {
-  // An earlier try may have left one.
+  // An earlier attempt may have left one behind.
   rmSync(place, { recursive: true, force: true });
   mkdirSync(place);
   symlinkSync(lock, join(place, 'LOCK'));

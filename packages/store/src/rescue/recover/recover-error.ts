@@ -1,10 +1,16 @@
-/** The errors of a recovery. Nothing was changed; the originals never are. */
+/**
+ * Errors of a disaster recovery. When one is thrown, nothing was changed; the original directories are never modified.
+ */
 
 /**
- * `no-directory`: not the data directory of a replica. `locked`: a process has it open. `other-cluster`: the
- * directories belong to different clusters. `twice`: two belong to the same incarnation. `io`: the file
- * system refused. `unrecoverable`: no state can be built from what is left. `apply-failed`: a command cannot be
- * applied, and is not skipped. `bad-skip`, `bad-key`: there is no such command to skip, or key to delete.
+ * - `no-directory`: not the data directory of a replica.
+ * - `locked`: a process has it open.
+ * - `other-cluster`: the directories belong to different clusters.
+ * - `twice`: two belong to the same incarnation.
+ * - `io`: a file system operation failed.
+ * - `unrecoverable`: no state can be built from what is left.
+ * - `apply-failed`: a command cannot be applied, and is not skipped.
+ * - `bad-skip`, `bad-key`: the command to skip, or the key to delete, does not exist.
  */
 export type RecoverErrorKind =
   | 'no-directory'

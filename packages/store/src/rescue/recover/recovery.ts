@@ -1,6 +1,6 @@
 /**
- * Recovers a cluster that lost its majority: makes a plan from the data directories of the survivors, and a
- * new cluster if that is wanted. The originals are read once, under their locks, and never opened or written
+ * Disaster recovery after quorum loss: builds a plan from the data directories of the surviving replicas and, on
+ * request, a new cluster. The originals are read once, under their locks, and are never opened as databases or written
  * (private-copy.ts).
  */
 import { levelOf } from '@kvd/paxos';
@@ -23,30 +23,38 @@ import { baseOf, type Replayed, reachOf, replay } from './replay.js';
 import { CommandSkipper, type SkipRequest } from './skipped-commands.js';
 
 export interface RecoveryOptions extends Patience {
-  /** Folder for the private copies, which are as large as the directories. Default: the system's. */
+  /**
+   * Directory for the private copies, which are as large as the originals. Default: the system's temporary directory.
+   */
   readonly scratch?: string;
-  /** The commands to leave out. Default: none. */
+  /** The commands to skip. Default: none. */
   readonly skip?: readonly SkipRequest[];
 }
 
 export interface NewCluster {
-  /** An empty or new folder, in which the members' data directories are made. */
+  /** An empty or new directory, in which the members' data directories are created. */
   readonly directory: string;
   readonly members: readonly SeedMember[];
   readonly revisionStep: number;
-  /** Keys of the recovered state that the new cluster is not to have. Default: none. */
+  /** Keys to delete from the recovered state before the new cluster is created. Default: none. */
   readonly deleteKeys?: readonly Uint8Array[];
 }
 
 export interface Recovery {
   readonly plan: RecoveryPlan;
-  /** Makes the new cluster. @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as seedDirectories */
+  /**
+   * Creates the new cluster.
+   * @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as for seedDirectories
+   */
   seed(cluster: NewCluster): Promise<SeededCluster>;
   /** Removes the private copies. */
   close(): Promise<void>;
 }
 
-/** @throws RecoverError a directory cannot be used, they do not belong together, or `skip` does not fit them */
+/**
+ * @throws RecoverError a directory cannot be used, the directories do not belong together, or `skip` does not match
+ *   them
+ */
 export async function openRecovery(
   directories: readonly string[],
   { scratch = tmpdir(), skip = [], ...patience }: RecoveryOptions = {},
@@ -83,7 +91,7 @@ async function inspectAll(
     await copyInChild(directory, copy, patience);
     found.push(await inspect(directory, copy, patience));
   }
-  // Only entries above this slot are needed of a damaged log.
+  // From a damaged log, only the entries above this slot are needed.
   const knownThrough = Math.max(0, ...found.map((survivor) => evidenceOf(survivor).knownThrough));
   const survivors: Survivor[] = [];
   for (const survivor of found) survivors.push(await withSalvage(survivor, knownThrough + 1, patience));
@@ -96,7 +104,7 @@ interface Judged {
   readonly judgement: Judgement;
 }
 
-/** Judges the logs. Examines damaged states if no sound one reaches the last known slot. */
+/** Analyzes the logs. Examines damaged states if no intact one can be replayed up to the last known slot. */
 async function judgeAll(found: readonly Survivor[], patience: Patience): Promise<Judged> {
   const judgement = judge(found.map(evidenceOf));
   const through = reachOf(baseOf(found, judgement)?.state?.appliedThrough ?? 0, found, judgement);
@@ -123,8 +131,8 @@ function realPath(directory: string): string {
 }
 
 /**
- * Refuses directories of different clusters, and two of the same incarnation: one of those is older and has
- * forgotten promises.
+ * Rejects directories of different clusters, and two directories of the same incarnation: one of those is older and
+ * lacks later promises.
  */
 function refuseStrangers(survivors: readonly Survivor[]): void {
   const named = survivors.filter(({ clusterId }) => clusterId !== '');
@@ -185,7 +193,7 @@ async function seed(
   return seedDirectories(directory, {
     clusterId: randomBytes(16).toString('hex'),
     members,
-    // Sessions and leases are named by log positions. The lost members may have used some above the known
+    // Sessions and leases are identified by log positions. The lost members may have used positions above the known
     // slots.
     slot: Math.max(state.appliedThrough, plan.knownThrough) + SLOT_STEP,
     snapshot,

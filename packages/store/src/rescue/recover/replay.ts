@@ -1,7 +1,6 @@
 /**
- * Builds the recovered state. It begins with the state of the survivor from which the logs reach furthest,
- * and applies the chosen and kept slots to it (judge.ts). It works on private copies, with KvState as on a
- * replica.
+ * Builds the recovered state. It starts from the survivor's state that the logs can be replayed furthest from, and
+ * applies the chosen and kept slots to it (judge.ts). It works on private copies, using KvState as a replica does.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -23,17 +22,17 @@ import type { CommandSkipper } from './skipped-commands.js';
 
 /** Number of changed keys after which the state is flushed. */
 const FLUSH_KEYS = 1000;
-/** Number of slots that are searched backwards for a batch with a time. */
+/** Number of slots that are searched backwards for a batch with a timestamp. */
 const TIME_SLOTS = 64;
 
 export interface SalvagedFrom extends SalvagedState {
-  /** The data directory whose damaged state it was. */
+  /** The data directory that the damaged state came from. */
   readonly directory: string;
 }
 
 export interface Replayed {
   readonly state: KvState;
-  /** The survivor with whose state it began; null if it began at slot 1. */
+  /** The survivor whose state the replay started from; null if it started at slot 1. */
   readonly base: Survivor | null;
   readonly baseSlot: Slot;
   /** The revision after each slot, from knownThrough on. If the state ends earlier, after its last slot. */
@@ -44,7 +43,7 @@ export interface Replayed {
   readonly salvaged: SalvagedFrom | null;
 }
 
-/** The last slot that the logs can bring a state of `appliedThrough` to. */
+/** The last slot that a state at `appliedThrough` can reach by replaying the logs. */
 export function reachOf(appliedThrough: Slot, survivors: readonly Survivor[], judgement: Judgement): Slot {
   let reach = appliedThrough;
   for (;;) {
@@ -56,8 +55,8 @@ export function reachOf(appliedThrough: Slot, survivors: readonly Survivor[], ju
 }
 
 /**
- * The survivor to begin with: the one from whose state the logs reach furthest, then the one with the highest
- * state. Null means an empty state.
+ * The survivor to start from: the one whose state can be replayed furthest, with ties going to the most recent state.
+ * Null means an empty state.
  */
 export function baseOf(survivors: readonly Survivor[], judgement: Judgement): Survivor | null {
   const slotOf = (survivor: Survivor | null): Slot => survivor?.state?.appliedThrough ?? 0;
@@ -71,7 +70,8 @@ export function baseOf(survivors: readonly Survivor[], judgement: Judgement): Su
 
 /**
  * The caller must close the state.
- * @throws RecoverError unrecoverable: there is no state, and no log that goes back to slot 1; as CommandSkipper.apply
+ * @throws RecoverError unrecoverable: there is no state, and no log that goes back to slot 1; also the errors of
+ *   CommandSkipper.apply
  */
 export async function replay(
   survivors: readonly Survivor[],
@@ -117,7 +117,7 @@ export async function replay(
   }
 }
 
-/** A survivor whose verified log has the slot and knows that its value is chosen. */
+/** A survivor whose verified log contains the slot and records it as chosen. */
 function logFor(survivors: readonly Survivor[], slot: Slot): Survivor | undefined {
   return survivors.find(
     ({ logDamage, cutThrough, chosenThrough }) =>
@@ -168,7 +168,7 @@ async function lastWallMs(logs: Logs, survivors: readonly Survivor[], through: S
   return wallMs;
 }
 
-/** Reads the time of a batch without decoding its commands, which may be what apply fails on. 0: it is no batch. */
+/** Reads a batch's timestamp without decoding its commands, which may be why applying fails. 0 if it is not a batch. */
 function wallMsOf(bytes: Uint8Array): number {
   try {
     return decodeBatch(bytes).wallMs;

@@ -1,20 +1,19 @@
 /**
- * Makes a new state from the undamaged records of a damaged one (sift.ts).
+ * Builds a new state from the intact records of a damaged one (sift.ts).
  *
- * If the content hash in its head shows that all present records are there, only the history was damaged, and
- * the new state is as good as a sound one. Otherwise it has holes. Then each record that is kept must be true
- * by itself:
+ * If the content hash in its head shows that all current records are there, only the history was damaged, and the new
+ * state is as good as an intact one. Otherwise records are missing, and each record that is kept must be valid on its
+ * own:
  *
- * - A **key** is kept if its record is undamaged and no later change of it is known. If the newer record is
- *   lost, LevelDB may show the one before, or a key that was deleted. The history shows that, as far back as
- *   it goes.
- * - A **lease** gets its full time again. If its record is lost, it has ended, and its keys are removed as
+ * - A **key** is kept if its record is intact and no later change to it is known. If the newer record is lost, LevelDB
+ *   may return the previous one, or a deleted key. The history reveals this, as far back as it goes.
+ * - A **lease** gets its full TTL again. If its record is lost, it counts as expired, and its keys are removed as
  *   usual.
- * - The keys of **tokens** are counted anew.
+ * - The keys charged to each **token** are recounted.
  * - An **idempotency key** is kept with its result.
- * - A **journal** goes on far above all numbers that are known (journals.ts), since its last one may be lost.
- * - All **sessions** have ended. If one of their results was missing, a retry would be applied twice, and
- *   nobody can say that none is. A client that uses such a session is told that it has ended.
+ * - A **journal** continues far above all known sequence numbers (journals.ts), since its last one may be lost.
+ * - All **sessions** are ended. If one of their results were missing, a retry would be applied twice, and that cannot
+ *   be ruled out. A client that uses such a session is notified that it has ended.
  */
 import { levelOf, type Slot } from '@kvd/paxos';
 import { type ClusterMs, JOURNALS_LEVEL, type Revision } from '@kvd/protocol';
@@ -58,9 +57,9 @@ import { withoutHistory } from '../seed/seed-state.js';
 import { type NewState, writeState } from './new-state.js';
 import { pairsIn, unreadableKey, unreadableRange } from './sift.js';
 
-/** A number above this was made up by somebody who put a key. No journal has to go on above it. */
+/** A number above this comes from a key that a client wrote directly. No journal has to continue above it. */
 const NUMBER_MAX = 10 ** 14;
-/** The most lost keys that are named. The others are only counted. */
+/** Maximum number of lost keys that are listed. The others are only counted. */
 const NAMED_MAX = 1000;
 
 export interface SalvagedState {
@@ -73,14 +72,14 @@ export interface SalvagedState {
   readonly lostKeys: readonly Uint8Array[];
 }
 
-/** Writes a state into `directory` if only the history is damaged; returns null if more is. */
+/** Writes a state into `directory` if only the history is damaged; returns null otherwise. */
 export async function copyPresent(sifted: OrderedStore, directory: string): Promise<StateHead | null> {
   const head = headOf(sifted);
   if (head === null || !(await hasAllOf(sifted, head))) return null;
   return writeState(directory, async (state) => {
     for await (const pair of pairsIn(sifted, presentRange(head.generation)))
       await state.add(...logical(pair));
-    // The leader is kept, because later slots in the logs may hold batches that it has overtaken.
+    // The leader is kept, because later slots in the logs may hold batches from a leader that it has superseded.
     return { ...withoutHistory(head), leader: head.leader };
   });
 }
@@ -106,19 +105,19 @@ export async function salvageState(sifted: OrderedStore, directory: string): Pro
   if (head.keys === 0) return null;
   const { lost } = salvage;
   const lostKeys = [...lost].sort().slice(0, NAMED_MAX).map(keyBytes);
-  // The head of an earlier flush does not say how many keys there were in the end.
+  // The head of an earlier flush does not give the final number of keys.
   const isLast = before !== null && before.appliedThrough === head.appliedThrough;
   return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
 }
 
 class Salvage {
-  /** Keys, as text, that are known to be lost. */
+  /** Key strings of the keys that are known to be lost. */
   readonly lost = new Set<string>();
   private changes: ReadonlyMap<string, Change> = new Map();
   private readonly leases = new LeaseTable();
   private readonly rights = new RightsTable();
   private readonly journals = new JournalTable();
-  /** The highest number of a journal's or queue's entry that is left. */
+  /** The highest sequence number among the remaining journal and queue entries. */
   private highestNumber = 0;
   private revision: Revision;
 
@@ -141,7 +140,7 @@ class Salvage {
     await this.loseAllNamed();
     await this.keepKeys(state);
     const level = levelOf(before?.configurations.at(-1)?.configuration);
-    // Without the head, nobody knows the level, and the entries alone may tell of journals.
+    // Without the head the cluster version is unknown, and the entries may be the only evidence of journals.
     const isOnlyInKeys = before === null && this.highestNumber > 0;
     if (level >= JOURNALS_LEVEL || this.journals.size > 0 || isOnlyInKeys)
       this.journals.distrust(this.highestNumber);
@@ -152,12 +151,12 @@ class Salvage {
       ...withoutHistory({ ...(before ?? emptyHead(generation)), revision }),
       appliedThrough: Math.max(before?.appliedThrough ?? 0, await lastFlush(this.sifted)),
       clusterMs,
-      // No other replica has this state, so the chain of hashes begins again.
+      // No other replica has this state, so the hash chain starts over.
       runningHash: state.contentHash(),
     };
   }
 
-  /** Without them, everybody could read what was guarded. */
+  /** Keeps the permissions. Without them, any client could read protected keys. */
   private async keepRights(state: NewState): Promise<void> {
     const { rights } = this;
     for await (const pair of this.all(KIND_RIGHTS)) {
@@ -167,7 +166,7 @@ class Salvage {
     rights.turnOnIfUsed();
   }
 
-  /** Returns when the newest of them was kept. */
+  /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
   private async keepIdempotency(state: NewState): Promise<ClusterMs> {
     const table = new IdempotencyTable();
     for await (const pair of this.all(KIND_IDEMPOTENCY)) {
@@ -179,7 +178,7 @@ class Salvage {
     return table.latestMs;
   }
 
-  /** Notes all keys that should exist as lost. keepKeys removes those that it finds. */
+  /** Marks every key that should exist as lost. keepKeys then unmarks those that it finds. */
   private async loseAllNamed(): Promise<void> {
     const { changes, lost } = this;
     for (const [key, { revision, isDelete }] of changes) {
@@ -238,7 +237,7 @@ interface Change {
   readonly isDelete: boolean;
 }
 
-/** The last known change of each key, by key as text. */
+/** The last known change of each key, by key string. */
 async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, Change>> {
   const changes = new Map<string, Change>();
   for await (const pair of revisions) {
@@ -260,8 +259,8 @@ function grantAnew(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
 }
 
 /**
- * The generation with the most keys. Without the head nothing says which one is the state, but those of an
- * install hold less.
+ * The generation with the most keys. Without the head it is unknown which generation is current, but those of a
+ * snapshot install hold fewer keys.
  */
 async function fullestGeneration(sifted: OrderedStore): Promise<number> {
   const keys = new Map<number, number>();

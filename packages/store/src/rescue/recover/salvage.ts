@@ -1,6 +1,6 @@
 /**
- * Reads what is left of a log that failed its verification. Each record has a checksum, so one that can be
- * read was once true. Damaged records are skipped. What is missing proves nothing (judge.ts).
+ * Salvages a log that failed verification. Each record has a checksum, so a readable record is valid evidence of what
+ * was once written. Damaged records are skipped. A missing record proves nothing (judge.ts).
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -29,8 +29,9 @@ export interface Salvaged {
 }
 
 /**
- * The records of the write-ahead file that are later than what the database can show, by keyText. They are not written
- * to it: a damaged database may refuse that. Without a head, the file may also have writes of rounds that are over.
+ * The WAL records that are newer than those readable in the database, by key string. They are not written to the
+ * database, because a damaged one may reject writes. Without a head, the WAL file may also contain writes from earlier
+ * rounds of its reuse.
  */
 function laterRecords(store: OrderedStore, file: AheadFile): Map<string, Buffer> {
   const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;
@@ -41,7 +42,7 @@ function laterRecords(store: OrderedStore, file: AheadFile): Map<string, Buffer>
   return later;
 }
 
-/** `onEntry` gets the readable entries from `fromSlot` on, in order. The disk may end them early. */
+/** `onEntry` receives the readable entries from `fromSlot` on, in order. A disk error may end the scan early. */
 export function salvageLog(
   store: OrderedStore,
   file: AheadFile,

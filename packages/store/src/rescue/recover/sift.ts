@@ -1,12 +1,11 @@
 /**
- * Copies the undamaged records of a damaged state into another database, under the same disk keys. Each
- * record has a checksum that also covers its key. Of the history, only what revisions did is copied, because
- * it shows the last change of each key.
+ * Copies the intact records of a damaged state into another database, under the same disk keys. Each record has a
+ * checksum that also covers its key. From the history, only the revision records are copied, because they show the last
+ * change of each key.
  *
- * LevelDB does not report what it skips. Forwards, it skips everything up to a key that a flipped bit has
- * made too high. Backwards, it misses little there, but loses the part of a block before the damage. It may
- * also end the process. So a state is read from both ends, each time in a process of its own
- * (inspect-child.ts).
+ * LevelDB does not report what it skips. Scanning forwards, it skips everything up to a key that a flipped bit has made
+ * too high. Scanning backwards, it misses little in that case, but loses the part of a block before the damage. It may
+ * also crash the process. So a state is scanned from both ends, each time in a separate process (inspect-child.ts).
  */
 import { keyAfter } from '../../bytes/bytes.js';
 import { unseal } from '../../bytes/sealed.js';
@@ -37,7 +36,7 @@ import {
   completed,
 } from '../../running/index.js';
 
-/** Prefix of the disk key of a user's key whose record exists but is damaged. */
+/** Prefix for the disk key of a user key whose record exists but is damaged. */
 const UNREADABLE = Buffer.from('X');
 const NOTHING = Buffer.alloc(0);
 const PAGE_PAIRS = 1024;
@@ -45,7 +44,7 @@ const PAGE_BYTES = 1024 * 1024;
 
 export interface DamagedState {
   readonly records: OrderedStore;
-  /** The values that are stored apart; null if none can be read. */
+  /** The values that are stored separately; null if none can be read. */
   readonly values: OrderedStore | null;
 }
 
@@ -53,7 +52,7 @@ interface Sifted extends StoreOp {
   readonly value: Buffer;
 }
 
-/** Copies to `target`, but not over a newer record. Errors: those of the target's disk. */
+/** Copies to `target`, without overwriting newer records. Throws the errors of the target's disk. */
 export async function siftState(
   source: DamagedState,
   target: OrderedStore,
@@ -82,10 +81,10 @@ export function unreadableRange(generation: number): KeyRange {
   return { gte: from(KIND_KEY), lt: from(KIND_KEY + 1) };
 }
 
-/** The disk key in a key of that range. */
+/** Extracts the disk key from a key in that range. */
 export const unreadableKey = (key: Buffer): Buffer => key.subarray(UNREADABLE.length);
 
-/** Errors: the disk's. */
+/** Throws disk errors. */
 export async function* pairsIn(
   store: OrderedStore,
   range: KeyRange,
@@ -103,7 +102,7 @@ export async function* pairsIn(
   }
 }
 
-/** All pairs that can be read. If the disk ends the iteration early, that is no error. */
+/** All readable pairs. A disk error ends the iteration early and is not reported. */
 async function* pairsOf(store: OrderedStore, backwards: boolean): AsyncGenerator<Pair> {
   let last: Buffer | null = null;
   // LevelDB loses the page in which it reports an error, so its pairs are read again one by one.
@@ -146,12 +145,15 @@ const isUsers = (key: Buffer): boolean => isRecordKey(key) && key[PREFIX_BYTES] 
 /** The part of a disk key that the record's checksum covers. */
 const sealedName = (key: Buffer): Buffer => (isRecordKey(key) ? key.subarray(PREFIX_BYTES) : key);
 
-/** The record with its value in it. @throws StoreError damaged */
+/**
+ * The record with its value inline.
+ * @throws StoreError damaged
+ */
 function wholeRecord(key: Buffer, record: Buffer, { records, values }: DamagedState): KvRecord {
   const user = userKey(key);
   const read = (logical: Buffer): Buffer | undefined => {
     const place = stateKey(generationOf(key), logical);
-    // In older directories, values lie among the records (identity-file.ts).
+    // In older directories, values are stored among the records (identity-file.ts).
     return values?.get(place) ?? records.get(place);
   };
   return inlineRecord(completed(user, checkRecord(user, record), read));

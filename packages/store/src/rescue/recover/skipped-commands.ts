@@ -1,6 +1,7 @@
 /**
- * Replays slots without the commands that apply fails on (APPLY-FAILURES, "Skipping a command"). It finds all of them in
- * one replay, so that the plan can list them. A new cluster is made only if the operator has asked to skip each one.
+ * Replays slots while skipping the commands that fail to apply (APPLY-FAILURES, "Skipping a command"). It finds all of
+ * them in one replay, so that the plan can list them. A new cluster is created only if the operator has asked to skip
+ * each one.
  */
 import type { LogEntry, Slot, Value } from '@kvd/paxos';
 import {
@@ -42,7 +43,7 @@ export class CommandSkipper {
   /** The parts to skip in each slot, with their failures. */
   private readonly parts = new Map<Slot, Map<SlotPart, ApplyFailure | null>>();
   private readonly done = new Map<Slot, readonly SkippedCommand[]>();
-  /** The slot that has failed and is examined when the replay reaches it again; 0: none. */
+  /** The slot that failed, and is examined when the replay reaches it again; 0 if none. */
   private suspect: Slot = 0;
 
   constructor(private readonly requests: readonly SkipRequest[]) {
@@ -75,7 +76,7 @@ export class CommandSkipper {
     return true;
   }
 
-  /** @throws RecoverError bad-skip: a slot that was named has not been replayed */
+  /** @throws RecoverError bad-skip: a requested slot has not been replayed */
   checkAllReached(baseSlot: Slot, lastSlot: Slot): void {
     const slot = [...this.parts.keys()].find((each) => !this.done.has(each));
     if (slot === undefined) return;
@@ -181,7 +182,7 @@ function commandsOf(value: Value): readonly Uint8Array[] {
   return value.type === 'batch' ? decodeBatch(value.bytes).commands : [];
 }
 
-/** The batch with a fence in the place of each command that is left out, so that all others keep their positions. */
+/** The batch with each skipped command replaced by a fence, so that all other commands keep their positions. */
 function without(value: Value, isLeftOut: (part: SlotPart) => boolean): Value {
   if (value.type !== 'batch') return value;
   const batch = decodeBatch(value.bytes);
@@ -191,7 +192,7 @@ function without(value: Value, isLeftOut: (part: SlotPart) => boolean): Value {
   return { type: 'batch', bytes: encodeBatch({ ...batch, clusterMs, commands }) };
 }
 
-/** A command that makes sure that no retry of this one is ever applied. It is sent with the same token. */
+/** A command that prevents any retry of this one from being applied. It is sent with the same token. */
 function fenceFor(logged: Uint8Array): Uint8Array {
   const { token, command } = splitAsked(logged);
   const request = outcomeRequestFor(command);
@@ -200,7 +201,9 @@ function fenceFor(logged: Uint8Array): Uint8Array {
   return token === NO_TOKEN ? fence : encodeCommand({ type: 'asked', token, command: fence });
 }
 
-/** Null if retries of the command cannot be recognised. Only its head is decoded, because the rest may be what fails. */
+/**
+ * Null if retries of the command cannot be recognized. Only its head is decoded, because decoding the rest may fail.
+ */
 function outcomeRequestFor(command: Uint8Array): Command | null {
   try {
     const { type, session, sequence } = peekCommand(command);

@@ -1,15 +1,14 @@
 /**
- * Makes a new cluster from a state. A restore takes the state from a backup, a recovery from what is left of
- * a lost cluster. The data directories of all members are made together, because they contain each other's
- * incarnations.
+ * Bootstraps (seeds) a new cluster from a state. A restore takes the state from a backup, a disaster recovery from the
+ * survivors of a lost cluster. The data directories of all members are created together, because they contain each
+ * other's incarnations.
  *
- * The new cluster needs no founding. Its first configuration belongs to `slot`, not to slot 1. Every log
- * begins with chosenThrough = cutThrough = slot, so phase 1 begins above it. The oldest configuration also
- * governs the slots that no configuration is old enough for (ConfigurationHistory.at), as on any replica that
- * began with a snapshot.
+ * The new cluster skips the founding step. Its first configuration belongs to `slot`, not to slot 1. Every log starts
+ * with chosenThrough = cutThrough = slot, so phase 1 starts above it. The oldest configuration also governs the slots
+ * that no configuration is old enough for (ConfigurationHistory.at), as on any replica that started from a snapshot.
  *
- * In each directory the side file is written first and identity.json last. So an interrupted one is a used one without
- * an identity. kvd sets it aside and does not found a cluster with it.
+ * In each directory the side file is written first and identity.json last. So an interrupted directory looks like a
+ * used one without an identity. kvd quarantines it and does not found a cluster with it.
  */
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -51,7 +50,7 @@ export interface SeedMember {
 }
 
 export interface SeedRequest {
-  /** Must be a new one, or members of the old cluster could take part. */
+  /** Must be a new cluster id, or members of the old cluster could take part. */
   readonly clusterId: ClusterId;
   readonly members: readonly SeedMember[];
   /** Where the new log begins: above every slot that the old cluster may still choose. */
@@ -63,7 +62,7 @@ export interface SeedRequest {
   readonly alpha: number;
   /** Size of a phase-2 quorum; 0 means a majority. */
   readonly acceptQuorum: number;
-  /** The level of the snapshot's cluster, which the members must understand. */
+  /** The cluster version of the snapshot's cluster, which the members must support. */
   readonly level: number;
 }
 
@@ -86,9 +85,9 @@ export interface SeededCluster {
 }
 
 /**
- * Writes DIR/replica-ID for every member, and nothing else into DIR. After a failure, everything that it
- * wrote is removed. After a crash, either no directory can be started, or every one that can is complete.
- * @throws BackupError not-empty: DIR holds something; bad-request: no such cluster is possible
+ * Writes DIR/replica-ID for every member, and nothing else into DIR. After a failure, everything that it wrote is
+ * removed. After a crash, either no directory can be started, or every one that can is complete.
+ * @throws BackupError not-empty: DIR is not empty; bad-request: the requested cluster configuration is invalid
  * @throws StoreError the snapshot is damaged, or the disk failed
  */
 export async function seedDirectories(directory: string, request: SeedRequest): Promise<SeededCluster> {
@@ -136,8 +135,8 @@ async function seedAll(places: readonly string[], request: SeedRequest): Promise
   } finally {
     for (const state of states) await asPromise<void>((done) => state.close(done));
   }
-  // Only now, when all are complete. Without an identity, a directory cannot be started. The members have a
-  // configuration, so they never found a cluster.
+  // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
+  // members have a configuration, so they never found a cluster.
   const founding = request.members.map(foundingEntry).join(',');
   const format = level > 0 ? FORMAT_VERSION : FORMAT_OF_LEVEL_0;
   for (const { disk, identity, witness } of seeds)
@@ -145,7 +144,7 @@ async function seedAll(places: readonly string[], request: SeedRequest): Promise
       'identity.json',
       encodeIdentity({ format, level, ...identity, clusterId, founding, mayFound: false, witness }),
     );
-  // A cluster has at least one member that is no witness.
+  // A cluster has at least one member that is not a witness.
   const { revision, compactRevision, keys, contentHash, stateHash } = states[0] as KvState;
   const directories = seeds.map(({ identity, path }) => ({ ...identity, path }));
   return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
@@ -158,11 +157,12 @@ async function formatLog(
 ): Promise<void> {
   const loaded = freshLog(identity);
   disk.createSide(formatSide(loaded.recovered.marker));
-  // Made now and not with the identity: a crash between two of those would leave a part of the members.
+  // Create the reserve file now, not with the identity: a crash between two identities would leave only some of the
+  // members.
   disk.setReserve(true);
   const store = await disk.openLog(true);
   await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
-  // Only called when a failed log is opened again, which does not happen here.
+  // Only called when a failed log is reopened, which does not happen here.
   const verify = (done: Done<void>): void => done(damaged('a log that is being made'), undefined);
   const log = new OrderedLogStore({ store, side: disk.openSide(), verify }, loaded);
   try {
@@ -172,7 +172,10 @@ async function formatLog(
   }
 }
 
-/** Reads the snapshot once. All states get a chunk before the next one is read, and each checks the whole. */
+/**
+ * Reads the snapshot once. Every state receives a chunk before the next one is read, and each verifies the whole
+ * snapshot.
+ */
 async function install(
   { snapshot }: SeedRequest,
   seed: StateSeed,

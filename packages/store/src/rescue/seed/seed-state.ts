@@ -1,16 +1,16 @@
 /**
- * Turns a snapshot of an old cluster's state into the state of a new cluster, chunk by chunk (snapshot.ts).
- * The users' keys stay as they are. What depends on the old cluster's history is changed:
+ * Converts a snapshot of an old cluster's state into the state of a new cluster, chunk by chunk (snapshot.ts). User
+ * keys are unchanged. Whatever depends on the old cluster's history is adjusted:
  *
- * - The **slot** is that of the new log. Sessions and leases are named by the log position at which they were
- *   opened. So the new log must begin above every position that the old cluster may still use.
- * - The **revision** is raised, and everything below it counts as compacted. The old cluster may have gone on
- *   after the snapshot, and its later revisions must not be mistaken for new ones. A client that goes on from
- *   a revision of the old cluster gets KVD_COMPACTED.
- * - The **leader** is removed, because the new cluster's ballots begin again.
- * - The **history** is left out, because nobody could read it.
- * - Sessions, idempotency keys and leases stay, with their remaining time. Cluster time stands still until
- *   the new cluster has a leader.
+ * - The **slot** is that of the new log. Sessions and leases are identified by the log position at which they were
+ *   opened. So the new log must start above every position that the old cluster may still use.
+ * - The **revision** is bumped, and everything below it is marked as compacted. The old cluster may have continued
+ *   after the snapshot, and its later revisions must not be mistaken for new ones. A client that resumes from a
+ *   revision of the old cluster gets KVD_COMPACTED.
+ * - The **leader** is removed, because the new cluster's ballots start over.
+ * - The **history** is omitted, because it could never be read.
+ * - Sessions, idempotency keys and leases are kept, with their remaining TTL. Cluster time is paused until the new
+ *   cluster has a leader.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { NO_LEADER } from '@kvd/replica';
@@ -42,7 +42,7 @@ export interface StateSeed {
   readonly revisionStep: number;
 }
 
-/** @throws StoreError damaged; BackupError bad-request if there is no room above the snapshot */
+/** @throws StoreError damaged; BackupError bad-request if the slot or revision cannot be raised above the snapshot's */
 export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
   const turned = (item: SnapshotItem): SnapshotItem => {
     if (item.type === 'record' && !isPresent(item.key))

@@ -1,10 +1,10 @@
 /**
- * Counts the keys of each token, and judges its quota (RIGHTS.md, "Quotas"). A token has an account for each range
- * that it has written in, and the record of a key names the account of who wrote it last.
+ * Storage quotas: tracks the keys and bytes that each token uses, and enforces its quota (RIGHTS.md, "Quotas"). A token
+ * has one account for each range that it has written to, and a key's record refers to the account of its last writer.
  *
- * Rule: an account has the sums over the present records that name it. A number is never given twice.
- * Why it holds: every change of a key passes count() with the records before and after it (key-space.ts), and the sums are
- *   part of the state. So they are the same on every replica, and after a restart.
+ * Rule: an account holds the totals of the live records that refer to it. An account number is never reused.
+ * Why it holds: every change to a key goes through `count()` with the old and the new record (key-space.ts), and the
+ *   totals are part of the replicated state. They are therefore identical on every replica and after a restart.
  */
 import {
   type Asker,
@@ -36,27 +36,33 @@ const ACCOUNT = record('account', {
 });
 type Account = Omit<Decoded<typeof ACCOUNT>, keyof Used> & { keys: number; bytes: number };
 
-/** The record without a name has the number that was given last. */
+/** The record with the empty name holds the most recently allocated account number. */
 const LAST = uint('last account');
-/** Workers may go this many times over a quota: they have to write to empty a queue. */
+/** Workers may use this multiple of a quota, because they have to write in order to drain a queue. */
 const WORK_FACTOR = 2;
 
 export class Accounts {
   private readonly byNumber = new Map<number, Account>();
   private readonly byOwner = new Map<string, readonly Account[]>();
-  /** The accounts in whose ranges a token may still write. A token is another Asker whenever its rights change. */
+  /**
+   * Caches the accounts whose ranges a token may still write to. A token gets a new principal object whenever its
+   * permissions change.
+   */
   private readonly counted = new WeakMap<Asker, Account[]>();
   private readonly changed = new Set<Account>();
   private last = 0;
 
-  /** @param write stores a record under a name; null removes it */
+  /** @param write stores a record under a name, or deletes the record if the body is null */
   constructor(private readonly write: (name: string, body: Uint8Array | null) => void) {}
 
   get isEmpty(): boolean {
     return this.byNumber.size === 0;
   }
 
-  /** The account for a key that the token writes. 0: there is no token, or it has no right to the key. */
+  /**
+   * Returns the account number for a key that the token writes, or 0 if there is no token or it has no write permission
+   * for the key.
+   */
   numberFor(asker: Asker | null, key: Uint8Array): number {
     const range = asker?.writable.rangeWith(key);
     if (asker === null || range === undefined) return 0;
@@ -72,12 +78,12 @@ export class Accounts {
     return account.number;
   }
 
-  /** Empty: there is no such account, or its token has ended. */
+  /** Returns an empty string if the account does not exist or its token no longer does. */
   ownerOf(number: number): string {
     return this.byNumber.get(number)?.owner ?? '';
   }
 
-  /** A record of the key comes (1) or goes (-1). */
+  /** Adds a key's record to its account (sign 1) or subtracts it (sign -1). */
   count(key: string, kept: KvRecord | null, sign: 1 | -1): void {
     const account = kept === null ? undefined : this.byNumber.get(accountOf(kept));
     if (account === undefined) return;
@@ -85,7 +91,7 @@ export class Accounts {
     this.changed.add(account);
   }
 
-  /** Writes the accounts that have changed. To be called at the end of each slot. */
+  /** Writes the modified accounts. Must be called at the end of each slot. */
   settle(): void {
     if (this.changed.size === 0) return;
     for (const account of this.changed) this.write(String(account.number), encodeAs(ACCOUNT, account));
@@ -101,7 +107,10 @@ export class Accounts {
     return used;
   }
 
-  /** Why the token may not make these changes; null: it may. What does not add to its keys or bytes is never refused. */
+  /**
+   * Returns an error if these changes would exceed the token's quota, otherwise null. Changes that do not increase its
+   * keys or bytes are never rejected.
+   */
   refusalOf(asker: Asker, changes: readonly (Change | Victims)[], level: number): Failure | null {
     const { maxKeys, maxBytes } = asker.quota;
     if (maxKeys === 0 && maxBytes === 0) return null;
@@ -142,7 +151,7 @@ export class Accounts {
     return growth;
   }
 
-  /** The token has ended. Its keys count for nobody from now on. */
+  /** Deletes the accounts of a token that no longer exists. From now on, its keys count against no quota. */
   close(owner: string): void {
     for (const account of this.ownedBy(owner)) {
       this.byNumber.delete(account.number);
@@ -158,7 +167,9 @@ export class Accounts {
     else this.keep(decodeRecord(logical, body, ACCOUNT));
   }
 
-  /** For a state with losses: empties all accounts. Returns what counts the keys that are left. */
+  /**
+   * Resets all accounts to zero, for a state that has lost records. Returns a function to call for each remaining key.
+   */
   countAnew(): (key: string, kept: KvRecord) => void {
     for (const account of this.byNumber.values())
       this.changed.add(Object.assign(account, { keys: 0, bytes: 0 }));
@@ -175,7 +186,7 @@ export class Accounts {
     this.write('', encodeAs(LAST, last));
   }
 
-  /** Copies the range, which may be a view on the bytes of something large. */
+  /** Copies the range, which may be a view into a large buffer. */
   private keep({ from, to, ...rest }: Account): Account {
     const account = { ...rest, from: Uint8Array.from(from), to: Uint8Array.from(to) };
     this.byNumber.set(account.number, account);

@@ -1,4 +1,4 @@
-/** Tells bugs in apply from disk failures, and describes them for operators (APPLY-FAILURES, "Detection"). */
+/** Distinguishes bugs in apply from disk failures, and describes them for operators (APPLY-FAILURES, "Detection"). */
 import type { Slot, Value } from '@kvd/paxos';
 import { commandSummary, decodeCommand, type JsonFields, OWN_TOKEN, splitAsked } from '@kvd/protocol';
 import { ApplyError, decodeBatch, type Rights } from '@kvd/replica';
@@ -7,17 +7,17 @@ import { QUEUES } from '../queues/queue-keys.js';
 
 const MESSAGE_LENGTH_MAX = 300;
 const STACK_FRAMES_MAX = 5;
-/** The most queues, schedules or leases that are named of one command. */
+/** The maximum number of queues, schedules or leases listed for one command. */
 const NAMES_MAX = 16;
 
-/** What was being applied. `index` is that of the command in the batch, or null outside any command. */
+/** What was being applied. `index` is the command's index in the batch, or null outside any command. */
 export interface ApplyPosition {
   readonly slot: Slot;
   readonly value: Value;
   readonly index: number | null;
 }
 
-/** Returns a disk failure as it is, and turns any other exception into an ApplyError. */
+/** Returns a disk failure unchanged, and converts any other exception into an ApplyError. */
 export function asApplyError(
   thrown: unknown,
   { slot, value, index }: ApplyPosition,
@@ -37,7 +37,7 @@ export function asApplyError(
   });
 }
 
-/** The type, keys and author of a command in the log, without its values. It also copes with undecodable bytes. */
+/** Returns the type, keys and author of a logged command, without its values. Tolerates undecodable bytes. */
 export function describeLoggedCommand(
   bytes: Uint8Array,
   rights: Pick<Rights, 'nameOf'>,
@@ -53,7 +53,10 @@ export function describeLoggedCommand(
   };
 }
 
-/** What a command that the leader proposes by itself is about. An operator has to remove the cause there. */
+/**
+ * Lists the queues, schedules or leases that a leader-initiated command acts on. That is where an operator has to
+ * remove the cause.
+ */
 function subjectsOfLeaderCommand(bytes: Uint8Array): JsonFields {
   const command = decodeCommand(bytes);
   if (command.type === 'expire-leases') return { leases: command.leases.slice(0, NAMES_MAX).map(String) };
@@ -65,7 +68,7 @@ function subjectsOfLeaderCommand(bytes: Uint8Array): JsonFields {
   };
 }
 
-/** JSON.parse and others quote a part of their input, which may be a user's value. */
+/** Redacts quoted text. JSON.parse and other functions quote part of their input, which may be a user's value. */
 function withoutQuotedText(message: string): string {
   const start = message.slice(0, MESSAGE_LENGTH_MAX);
   const first = start.search(/["'`]/);

@@ -15,15 +15,15 @@ import {
 } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/replica';
 
-/** A decoded command: a plain one, one under an Idempotency-Key, or the error that takes its place. */
+/** A decoded command: a plain command, a command with an Idempotency-Key, or the error that replaces it. */
 export type Decoded =
   | {
       readonly type: 'plain';
       readonly command: PlainCommand;
-      /** As the client says; empty if it does not say. */
+      /** As claimed by the client. Empty if the client did not provide one. */
       readonly principal: string;
       readonly reason: string;
-      /** The level that the command needs. */
+      /** The cluster version that the command requires. */
       readonly level: number;
     }
   | {
@@ -42,20 +42,20 @@ export interface DecodedBatch {
   readonly clusterMs: number;
   readonly wallMs: number;
   readonly commands: readonly Decoded[];
-  /** For each command the token that asks for it. */
+  /** For each command, the token that submitted it. */
   readonly tokens: readonly TokenId[];
 }
 
-/** A range deletion: a command of its own, or an operation of a transaction. */
+/** A range deletion: either a standalone command or an operation in a transaction. */
 type RangeDelete =
   | Extract<Command, { type: 'delete-range' }>
   | Extract<TxnOperation, { type: 'delete-range' }>;
 
-/** Operations for which apply has to look at all keys of a range. */
+/** Operations for which apply has to scan all keys in a range. */
 export type RangeRead = RangeDelete | RangeCompare;
 export type RangeGroup = readonly RangeRead[];
 
-/** The batch of a slot that holds none. */
+/** The empty batch, for a slot that does not contain one. */
 export const NO_BATCH: DecodedBatch = {
   ballot: NO_LEADER,
   clusterMs: 0,
@@ -64,7 +64,7 @@ export const NO_BATCH: DecodedBatch = {
   tokens: [],
 };
 
-/** Bytes that are no batch do nothing and have no results. */
+/** Bytes that are not a valid batch have no effect and produce no results. */
 export function decodeSlot(bytes: Uint8Array): DecodedBatch {
   try {
     const { ballot, clusterMs, wallMs, commands } = decodeBatch(bytes);
@@ -83,8 +83,8 @@ export function decodeSlot(bytes: Uint8Array): DecodedBatch {
 }
 
 /**
- * The ranges of a command in groups: the compares of a transaction, and the deletions of each branch. Apply looks
- * at those of a group in order, until one is refused.
+ * Returns a command's ranges in groups: the compares of a transaction, and the deletions of each branch. Apply
+ * processes the ranges of a group in order, until one is rejected.
  */
 export function groupsOf(command: PlainCommand | undefined): readonly RangeGroup[] {
   if (command?.type === 'delete-range') return [[command]];
@@ -94,7 +94,7 @@ export function groupsOf(command: PlainCommand | undefined): readonly RangeGroup
   return [ranges, ...(deletions as RangeDelete[][])].filter(({ length }) => length > 0);
 }
 
-/** The command without its Idempotency-Key or its guard; undefined: it could not be decoded. */
+/** Returns the command without its Idempotency-Key or guard, or undefined if it could not be decoded. */
 export function plainOf(decoded: Decoded): PlainCommand | undefined {
   if (decoded.type === 'keyed') return plainOf(decoded.inner);
   if (decoded.type !== 'plain') return undefined;
@@ -105,7 +105,7 @@ export function isCompare(range: RangeRead): range is RangeCompare {
   return 'target' in range;
 }
 
-/** The level that a command of a batch needs; 0 for an error. */
+/** Returns the cluster version that a command in a batch requires, or 0 for an error. */
 export function levelNeeded({ commands, tokens }: DecodedBatch, index: number): number {
   const token = tokens[index] ?? NO_TOKEN;
   return Math.max(levelOf(commands[index]), token === NO_TOKEN ? 0 : TOKENS_LEVEL);
@@ -116,7 +116,7 @@ function levelOf(decoded: Decoded | undefined): number {
   return decoded?.type === 'plain' ? decoded.level : 0;
 }
 
-/** True if the command reads a range. Cheap for most, because it is called for every command. */
+/** True if the command reads a range. This is called for every command, so it is cheap for most of them. */
 export function readsRanges(command: Uint8Array): boolean {
   try {
     return MAY_HOLD_RANGES.has(peekCommand(command).type) && groupsOf(plainOf(decode(command))).length > 0;
@@ -139,11 +139,11 @@ export function errorResult(code: KvdError['code'], message: string): Failure {
   return { type: 'error', code, message };
 }
 
-/** Decodes one command. The token that asks for it is left out. */
+/** Decodes one command, discarding the token that submitted it. */
 export function decode(bytes: Uint8Array, principal = '', reason = ''): Decoded {
   try {
     const command = decodeLoggedCommand(bytes);
-    // The decoder allows no deeper nesting than asked, keyed, noted, plain.
+    // The decoder limits nesting to this order: `asked`, `keyed`, `noted`, plain command.
     if (command.type === 'asked') return decode(command.command);
     if (command.type === 'keyed') {
       const { idempotencyKey, command: inner } = command;

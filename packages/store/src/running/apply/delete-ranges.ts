@@ -1,7 +1,7 @@
 /**
- * Range deletions and compares have to read a range of the disk, and apply must not wait for the disk. So
- * `prepare` first loads what the disk holds in each range of a batch. Apply then adds the changes in memory,
- * including those of earlier commands of the same batch.
+ * Prefetching and limits for range deletions and range compares. Both have to read a key range from disk, but apply
+ * must not block on disk I/O. `prepare` therefore first loads the on-disk contents of each range in a batch. Apply then
+ * overlays the in-memory changes, including those of earlier commands in the same batch.
  */
 import {
   FEW_TXN_RANGES_MAX,
@@ -33,76 +33,75 @@ import {
 import type { LeaseState, LeaseTable } from './leases.js';
 import { Victims } from './victims.js';
 
-/** The most that one range deletion may delete. A larger one is refused and deletes nothing. */
+/** The limits for a single range deletion. A larger deletion is rejected and deletes nothing. */
 export const DELETE_RANGE_KEYS_MAX = 100_000;
 const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
 /**
- * The most that the range deletions of one transaction, and those of one slot, may delete together. Members below
- * MANY_RANGES_LEVEL do not know these limits, and cannot exceed them: they take 4 ranges in a transaction, and 16
- * in a slot.
+ * The combined limits for all range deletions in one transaction, and in one slot. Members below MANY_RANGES_LEVEL do
+ * not implement these limits, but cannot exceed them: they accept 4 ranges per transaction and 16 per slot.
  */
 const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
 const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
 const FEW_RANGES_PER_SLOT = 16;
 const SLOT_DELETED_KEYS_MAX = FEW_RANGES_PER_SLOT * DELETE_RANGE_KEYS_MAX;
-/** Records read in one turn: some milliseconds of work. */
+/** The number of records read in one step, which takes a few milliseconds. */
 const LOAD_PAGE = 1024;
 const LEASED_PAGE = 512;
 
 /**
- * The most ranges that one slot reads. Commands with further ones are refused as overloaded. `level` is that of
- * the slot, so that all replicas refuse the same.
+ * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded. `level` is
+ * the cluster version at the slot, so that all replicas reject the same commands.
  */
 export function rangesPerSlotMax(level: number): number {
   return level >= MANY_RANGES_LEVEL ? 1024 : FEW_RANGES_PER_SLOT;
 }
 
-/** Where a state lies. */
+/** Where a state is stored. */
 export interface Disk {
   readonly store: OrderedStore;
   readonly generation: number;
 }
 
-/** A range as the disk held it, with the layers in memory that were newer. */
+/** The on-disk contents of a range, with the in-memory layers that were newer when it was read. */
 export interface LoadedRange {
   readonly victims: Victims;
-  /** Newest first. Some may have been flushed since, which `victims` does not show. */
+  /** Newest first. Some may have been flushed since, which `victims` does not reflect. */
   readonly layers: readonly Layer[];
 }
 
-/** What apply needs to know about the ranges of a batch. */
+/** The prefetched data that apply needs for the ranges of a batch. */
 export interface PreparedRanges {
   readonly disk: ReadonlyMap<RangeRead, LoadedRange>;
-  /** Ranges beyond the limit of a batch. Their commands are refused. */
+  /** Ranges beyond the per-batch limit. Their commands are rejected. */
   readonly refused: ReadonlySet<RangeRead>;
-  /** For leases with many keys that may end: what the disk has of these keys. */
+  /** The on-disk records of the keys of each large lease that the batch may revoke or expire. */
   readonly leases: ReadonlyMap<LeaseId, LoadedRange>;
 }
 
 export const NO_RANGES: PreparedRanges = { disk: new Map(), refused: new Set(), leases: new Map() };
 
-/** How many keys the range may have. */
+/** Returns the maximum number of keys allowed in the range. */
 export function keysMaxOf(range: RangeRead): number {
   return isCompare(range) ? RANGE_COMPARE_KEYS_MAX : DELETE_RANGE_KEYS_MAX;
 }
 
 /**
- * Counts the keys of a group's ranges while they are read. Apply looks at the ranges in order, and refuses the
- * command at the first that is too much. So those behind it need not be read.
+ * Counts the keys in a group's ranges as they are read. Apply processes the ranges in order and rejects the command at
+ * the first one that exceeds a limit, so the later ranges need not be read.
  */
 export class GroupTally {
   private deleted = 0;
   private compared = 0;
   isTooMuch = false;
 
-  /** `changes`: how many of the keys may be gone when the command is applied. */
+  /** `changes` is the number of keys that may have been deleted by the time the command is applied. */
   constructor(private readonly changes: number) {}
 
-  /** `hidden`: how many of the keys read are gone already. */
+  /** `hidden` is the number of keys read that are already deleted. */
   add(range: RangeRead, { length }: Victims, hidden: number): void {
     const keys = Math.max(0, length - hidden);
     const left = Math.max(0, keys - this.changes);
-    // A key that is deleted meanwhile may be in many compares, but only in one deletion.
+    // A key that is deleted in the meantime may appear in many compares, but in only one deletion.
     if (isCompare(range)) this.compared += left;
     else this.deleted += keys;
     this.isTooMuch ||=
@@ -113,9 +112,9 @@ export class GroupTally {
 }
 
 /**
- * Reads what the disk holds in each range. Of a range that is too large it reads only as much as proves that.
- * The layers and the batch's other commands may take away some keys (`changes`), so it reads that many more.
- * Every replica then refuses the same ranges.
+ * Reads the on-disk contents of each range. For a range that is too large, it reads only enough to prove that. The
+ * layers and the batch's other commands may remove some keys (`changes`), so it reads that many more. Every replica
+ * then rejects the same ranges.
  */
 export function* loadRanges(
   model: Disk,
@@ -132,7 +131,7 @@ export function* loadRanges(
   return disk;
 }
 
-/** The present keys of the range, or an error if there are too many. `layers`: newest first. */
+/** Returns the live keys in the range, or an error if there are too many. `layers` is ordered newest first. */
 export function liveIn(read: RangeRead, layers: readonly Layer[], disk: Victims): Victims | Failure {
   const range = textRangeOf(read);
   const { changed, deleted } = overlayIn(range, layers);
@@ -149,12 +148,12 @@ export function liveIn(read: RangeRead, layers: readonly Layer[], disk: Victims)
   return live;
 }
 
-/** What the range deletions of a slot have deleted so far. */
+/** The number of keys that a slot's range deletions have deleted so far. */
 export interface SlotTally {
   deleted: number;
 }
 
-/** Adds up the ranges that apply looks at for one command. */
+/** Totals the ranges that apply scans for one command. */
 export class CommandTally {
   private compared = 0;
   private deleted = 0;
@@ -162,7 +161,7 @@ export class CommandTally {
 
   constructor(private readonly inSlot: SlotTally) {}
 
-  /** Adds a range with its keys. Returns an error if it is too much together with those before it. */
+  /** Adds a range and its keys to the totals. Returns an error if they now exceed a limit. */
   refusalOf(range: RangeRead, { length, bytes }: Victims): Failure | null {
     if (isCompare(range)) {
       this.compared += length;
@@ -185,7 +184,7 @@ export class CommandTally {
   }
 }
 
-/** Reads what the disk holds in a range: about as many keys as it may have, and `margin` more. */
+/** Reads the on-disk contents of a range, up to roughly its key limit plus `margin`. */
 export function* loadRange(
   { store, generation }: Disk,
   layers: readonly Layer[],
@@ -217,8 +216,9 @@ export function* loadRange(
 }
 
 /**
- * How many keys of these ranges a batch can add or remove. That includes what queues do by themselves: a short command
- * can make a queue move a thousand jobs, or delete jobs with all their steps.
+ * Returns an upper bound on the number of keys that a batch can add to or remove from these ranges. This includes the
+ * side effects of queue commands: a short command can make a queue move a thousand jobs, or delete jobs with all their
+ * steps.
  */
 export function changesMax(
   { commands }: DecodedBatch,
@@ -247,14 +247,20 @@ function leasesEndedBy(command: PlainCommand | undefined): readonly LeaseId[] {
   return command?.type === 'expire-leases' ? command.leases : NO_LEASES;
 }
 
-/** The leases with at least `keysMin` keys that a batch may end. The keys of others are looked up one by one. */
+/**
+ * Returns the leases with at least `keysMin` keys that a batch may revoke or expire. The keys of smaller leases are
+ * looked up individually.
+ */
 export function largeLeasesOf({ commands }: DecodedBatch, leases: LeaseTable, keysMin: number): LeaseState[] {
   const ids = new Set<LeaseId>();
   for (const decoded of commands) for (const id of leasesEndedBy(plainOf(decoded))) ids.add(id);
   return [...ids].flatMap((id) => leases.get(id) ?? []).filter(({ keys }) => keys.size >= keysMin);
 }
 
-/** When a lease ends, apply needs the records of all its keys. Reads those that are in no layer. */
+/**
+ * When a lease is revoked or expires, apply needs the records of all its keys. This prefetches those that are not in
+ * any layer.
+ */
 export function* loadLeased(
   { store, generation }: Disk,
   layers: readonly Layer[],

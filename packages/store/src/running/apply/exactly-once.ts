@@ -1,6 +1,7 @@
 /**
- * Lets a command take effect once, however often it is in the log: by its number in a session, or by its Idempotency-Key.
- * Also tells what became of one (PROTOCOL, "Exactly once"). What the commands do is in model.ts.
+ * Exactly-once execution. Deduplicates commands by session sequence number or by Idempotency-Key, so that a command
+ * takes effect once no matter how often it appears in the log. Also answers queries for a command's outcome (PROTOCOL,
+ * "Exactly once"). The commands themselves are executed in model.ts.
  */
 import {
   type Asker,
@@ -19,8 +20,8 @@ import { largeBytesOf, type Session, type SessionTable } from './sessions.js';
 import type { Taker } from './table.js';
 
 /**
- * Stored in place of a result after a client asked what became of an operation that was never applied. No
- * command returns this error by itself. The text is part of the content hash, so it must never change.
+ * Stored in place of a result after a client queries the outcome of an operation that was never applied. No command
+ * returns this error by itself. The text is part of the content hash, so it must never change.
  */
 const FENCED = errorResult(
   'KVD_FENCED',
@@ -35,31 +36,31 @@ const SKIPPED = errorResult(
 
 export type Mutation = Extract<Command, { readonly origin: Origin }>;
 
-/** The circumstances in which a command runs. */
+/** The context in which a command runs. */
 export interface Call {
-  /** A number for the slot and the place in its batch. */
+  /** A number that identifies the slot and the command's index in its batch. */
   readonly position: number;
   readonly wallMs: number;
   readonly ranges: PreparedRanges;
   readonly inSlot: SlotTally;
   readonly idempotencyKey: Uint8Array;
-  /** The name of the token that asks; empty: it came without one. */
+  /** The name of the requesting token. Empty if the request had no token. */
   readonly asker: string;
   readonly isAdmin: boolean;
-  /** The token for which the keys count that are written; null: none. */
+  /** The token whose quota is charged for the keys written, or null if there is none. */
   readonly writer: Asker | null;
-  /** The owner of the token that asks, to judge whether it may take more. */
+  /** The owner of the requesting token, used to decide whether it may acquire more resources. */
   readonly taker: Taker;
   readonly principal: string;
   readonly reason: string;
 }
 
-/** What does the commands. */
+/** Executes the commands. */
 interface Model {
   nowMs(): ClusterMs;
   run(decoded: Decoded, call: Call): CommandResult;
   mutate(command: Mutation, call: Call, session: Session): CommandResult;
-  /** Does the command at this position stand in for one that a recovery skips? */
+  /** True if the command at this position is a placeholder for one that a recovery skips. */
   isSkipped(position: number): boolean;
 }
 
@@ -78,8 +79,8 @@ export class ExactlyOnce {
   }
 
   /**
-   * True if the command was applied before, or never will be: its answer does not depend on keys. `owner` is
-   * that of its token.
+   * True if the command was already applied or never will be, so that its result does not depend on any keys. `owner`
+   * is the owner of its token.
    */
   isAnswered(decoded: Decoded, owner: string): boolean {
     if (decoded.type === 'error') return true;
@@ -98,7 +99,7 @@ export class ExactlyOnce {
   }
 
   runKeyed({ idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>, call: Call): CommandResult {
-    // The answer would be kept under the key, could be asked about again, and so on without end.
+    // The response would be stored under the key and could itself be queried, and so on indefinitely.
     if (inner.type === 'plain' && ASKS.has(inner.command.type))
       return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
     const key = this.ownKey(idempotencyKey, call.taker.owner);
@@ -109,7 +110,7 @@ export class ExactlyOnce {
     if (known !== undefined) return known;
     if (!this.idempotency.mayKeep(call.taker)) return TOO_MANY_KEYS;
     const result = this.model.run(inner, { ...call, idempotencyKey });
-    // A session keeps the results of its own commands, so nothing is lost if there is no room here.
+    // A session stores the results of its own commands, so nothing is lost if this table has no space for one.
     const isSurplus =
       isNumbered(inner) && !this.idempotency.mayKeepLarge(call.taker) && largeBytesOf(result) > 0;
     if (result.type !== 'error' && !isSurplus) this.idempotency.keep(key, bytes, result, this.model.nowMs());
@@ -117,8 +118,9 @@ export class ExactlyOnce {
   }
 
   /**
-   * An idempotency key as the table has it. While rights are on, each token has keys of its own, so nobody gets
-   * another's result. A request from before may be repeated, and must not be done twice.
+   * Returns an idempotency key in the form that the table stores. While authentication is enabled, keys are scoped to
+   * each token, so that no client can obtain another's result. A request from before authentication was enabled may be
+   * retried, and must not be applied twice.
    */
   private ownKey(key: Uint8Array, owner: string): Uint8Array {
     if (owner === '') return key;
@@ -128,7 +130,7 @@ export class ExactlyOnce {
     return this.idempotency.resultOf(key) !== undefined && !this.isOfToken(key) ? key : own;
   }
 
-  /** True if the key belongs to a token, as the table writes it. */
+  /** True if the key, in the form that the table stores, is scoped to a token. */
   private isOfToken(key: Uint8Array): boolean {
     const end = key.indexOf(0);
     if (end <= 0) return false;
@@ -156,8 +158,8 @@ export class ExactlyOnce {
   }
 
   /**
-   * Runs a command of a session once. A retry gets the stored result. Errors are not stored: they changed
-   * nothing, so a later try may succeed. (S8)
+   * Runs a session's command exactly once. A retry gets the stored result. Errors are not stored: they changed nothing,
+   * so a later attempt may succeed. (S8)
    */
   mutateOnce(command: Mutation, call: Call): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
@@ -173,20 +175,23 @@ export class ExactlyOnce {
     if (stored !== undefined) return stored;
     if (!this.sessions.hasRoom(session, call.taker)) return noRoom(id);
     const result = this.model.mutate(command, call, session);
-    // A client that revokes its own token ends this session.
+    // A client that revokes its own token thereby closes this session.
     const isOpen = this.sessions.get(id) === session;
     if (isOpen && result.type !== 'error' && mayChange(command))
       this.sessions.store(session, sequence, result);
     return result;
   }
 
-  /** Can a large result be kept, both in the session and under the idempotency key? */
+  /** True if there is space for a large result, both in the session and under the idempotency key. */
   hasRoomForLarge({ idempotencyKey, taker }: Call, session: Session | null): boolean {
     if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
     return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
   }
 
-  /** What became of an operation. If it was not applied, a stored error makes sure that it never will be. */
+  /**
+   * Returns the outcome of an operation. If it was not applied, it is fenced: a stored error ensures that it never will
+   * be.
+   */
   outcome(id: number, sequence: number, { taker, position }: Call): CommandResult {
     const session = this.sessions.get(id);
     if (session === undefined) return outcomeOf({ status: 'forgotten' });
@@ -200,7 +205,7 @@ export class ExactlyOnce {
 
   keyedOutcome(idempotencyKey: Uint8Array, { asker, isAdmin, taker, position }: Call): CommandResult {
     const key = this.ownKey(idempotencyKey, taker.owner);
-    // The result of a key from before the tokens may be for somebody else.
+    // A key that predates authentication may hold another client's result.
     const isFromBefore = asker !== '' && key === idempotencyKey;
     if (this.rights.enabled && isFromBefore && !isAdmin) return FOREIGN_KEY;
     const kept = this.idempotency.resultOf(key);
@@ -224,7 +229,7 @@ const FOREIGN_KEY = errorResult(
 
 const ASKS: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
 
-/** True if the command may change something in some state. Its result is then stored for a retry. */
+/** True if the command can modify the state in some circumstances. Its result is then stored for retries. */
 export function mayChange(command: Command): boolean {
   if (command.type === 'guarded') return mayChange(command.command);
   if (command.type !== 'txn') return true;

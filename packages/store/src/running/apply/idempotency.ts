@@ -1,7 +1,7 @@
 /**
- * Results kept under Idempotency-Keys (PROTOCOL, "Exactly once"), for IDEMPOTENCY_TTL_MS of cluster time
- * after the request. The table is part of the state and lies in memory. Errors are not kept: they changed
- * nothing, so the key stays free for another try.
+ * The idempotency table: results stored under Idempotency-Keys (PROTOCOL, "Exactly once"), retained for
+ * IDEMPOTENCY_TTL_MS of cluster time after the request. The table is part of the replicated state and is held in
+ * memory. Errors are not stored: they changed nothing, so the key stays available for another attempt.
  */
 import { createHash } from 'node:crypto';
 import {
@@ -31,13 +31,13 @@ import { logicalKey, mayTake, sortMap, Table, type Taker } from './table.js';
 
 const DIGEST_BYTES = 16;
 /**
- * The largest result that is kept: one of a transaction, with its overhead. Apply measures the ids of jobs in UTF-16
- * units, and each of those takes up to three bytes here.
+ * The size of the largest stored result, which is a transaction result plus overhead. Apply measures job ids in UTF-16
+ * code units, each of which takes up to three bytes here.
  */
 const KEPT_RESULT_BYTES_MAX = 4 * TXN_KEPT_RESULT_BYTES_MAX;
-/** Limit of all large results together. Beyond it, another large one is refused as overloaded. */
+/** The limit on the total size of large results. Beyond it, a further large result is rejected as overloaded. */
 const LARGE_BYTES_MAX = 64 * 1024 * 1024;
-/** Stands in place of a digest, and matches every command. */
+/** A wildcard digest that matches every command. */
 const ANY_COMMAND = '0'.repeat(2 * DIGEST_BYTES);
 
 interface Kept {
@@ -54,7 +54,7 @@ const KEPT = record<{ createdMs: ClusterMs; digest: Uint8Array; result: Uint8Arr
 });
 
 export class IdempotencyTable extends Table {
-  /** By key as text, in the order of creation. They expire in the same order. */
+  /** Indexed by key string, in creation order, which is also expiry order. */
   private readonly kept = new Map<string, Kept>();
 
   private largeBytes = 0;
@@ -65,7 +65,7 @@ export class IdempotencyTable extends Table {
     return this.kept.size;
   }
 
-  /** Is there no room even for those who hold little? */
+  /** True if even the reserve for owners with low usage is exhausted. */
   get isFull(): boolean {
     return this.kept.size >= withReserve(IDEMPOTENCY_KEYS_MAX);
   }
@@ -74,12 +74,12 @@ export class IdempotencyTable extends Table {
     return mayTake(taker, this.keysOf.of(taker.owner), this.kept.size, IDEMPOTENCY_KEYS_MAX);
   }
 
-  /** How many keys of the owner have a result. */
+  /** Returns the number of the owner's keys that have a stored result. */
   countOf(owner: string): number {
     return this.keysOf.of(owner);
   }
 
-  /** When the newest result was kept; 0 if there is none. To be used after loaded(). */
+  /** When the newest result was stored, or 0 if there is none. Valid only after `loaded()`. */
   get latestMs(): ClusterMs {
     return [...this.kept.values()].at(-1)?.createdMs ?? 0;
   }
@@ -88,19 +88,22 @@ export class IdempotencyTable extends Table {
     return mayTake(taker, this.largeBytesOf.of(taker.owner), this.largeBytes, LARGE_BYTES_MAX);
   }
 
-  /** The result under this key; `conflict` if the command was another one; undefined for a new key. */
+  /**
+   * Returns the result stored under this key, `conflict` if it was stored for a different command, or undefined for a
+   * new key.
+   */
   find(key: Uint8Array, command: Uint8Array): CommandResult | 'conflict' | undefined {
     const kept = this.kept.get(keyText(key));
     if (kept === undefined) return undefined;
     return kept.digest === ANY_COMMAND || kept.digest === digestOf(command) ? kept.result : 'conflict';
   }
 
-  /** The result under this key, whatever the command was. */
+  /** Returns the result stored under this key, regardless of the command. */
   resultOf(key: Uint8Array): CommandResult | undefined {
     return this.kept.get(keyText(key))?.result;
   }
 
-  /** Keeps `result` for any command that comes under this key. */
+  /** Stores `result` as the response to any command that uses this key. */
   fence(key: Uint8Array, result: CommandResult, now: ClusterMs): void {
     this.add(key, { createdMs: now, digest: ANY_COMMAND, result, largeBytes: 0 });
   }
@@ -149,13 +152,15 @@ export class IdempotencyTable extends Table {
     this.hash.add(recordHash(logical, encodeKept(kept)));
   }
 
-  /** To be called after the last record was loaded. Sorts the results by expiry. */
+  /** Must be called after the last record has been loaded. Sorts the results by expiry. */
   loaded(): void {
     sortMap(this.kept, ([a, x], [b, y]) => x.createdMs - y.createdMs || compareText(a, b));
   }
 }
 
-/** The owner that a token's own key begins with; empty: there is none. (ExactlyOnce, ownKey) */
+/**
+ * Returns the owner prefix of a token-scoped key, or an empty string if there is none. See `ownKey()` in ExactlyOnce.
+ */
 function ownerIn(text: string): string {
   const end = text.indexOf('\0');
   return end > 0 && end <= OWNER_BYTES_MAX ? Buffer.from(text.slice(0, end), 'latin1').toString('utf8') : '';

@@ -1,12 +1,13 @@
 /**
- * The last number that was given in each journal, and in each other order of keys, such as a queue's. Entries are
- * ordinary keys, which anybody with the right may delete; the numbers go on from here, so none is given twice. The
- * table is part of the state: it depends on the log alone. It lies in memory, and flushes write what changed.
+ * Sequence number allocation and retention for journals. The table holds the last number allocated in each journal, and
+ * in every other numbered key sequence, such as a queue's. Entries are ordinary keys that any client with permission
+ * may delete; allocation continues from this table, so no number is reused. The table is part of the replicated state
+ * and depends only on the log. It is held in memory, and flushes write what changed.
  *
- * **A new cluster** made from a backup, or from what was left of a lost one, may lack numbers that the old one has
- * given. So its first number is RESTORE_STEP above all that are known (enter). If it has no journal yet, the old cluster
- * may have begun one since: then the slot tells where to begin, for the slots of a new cluster are as far above
- * (SLOT_STEP).
+ * **A new cluster** restored from a backup, or recovered from the remains of a lost cluster, may be missing numbers
+ * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see `enter()`).
+ * If it has no journal yet, the old cluster may have created one in the meantime. The starting point is then derived
+ * from the slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
  */
 import { crc32 } from 'node:zlib';
 import type { ClusterId, Slot } from '@kvd/paxos';
@@ -40,25 +41,30 @@ import { KIND_JOURNAL } from '../state/state-records.js';
 import { errorResult, type Failure } from './batches.js';
 import { logicalKey, mayTake, type Taker } from './table.js';
 
-/** How far the numbers of a restored cluster are above the old ones, as its slots and revisions are. */
+/**
+ * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.
+ */
 export const RESTORE_STEP = 1_000_000_000;
-/** The numbers of a cluster that has no journal yet begin at a multiple of this, so they do not move with each slot. */
+/**
+ * In a cluster that has no journal yet, numbering starts at a multiple of this, so that the start does not change with
+ * every slot.
+ */
 const FLOOR_GRAIN = RESTORE_STEP / 1000;
 const CLUSTER_ID_BYTES = 32;
-/** The age of an entry is known to this share of the time that entries are kept. */
+/** The retention period is divided into this many time buckets. An entry's age is known to within one bucket. */
 const GRAINS = 16;
-/** One mark for each grain that the time touches, at most GRAINS + 1, and one that is older than it. */
+/** One mark for each bucket that overlaps the retention period (at most `GRAINS` + 1), plus one older mark. */
 export const MARKS_MAX = GRAINS + 2;
 const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
 
 interface Stored {
   readonly last: number;
-  /** The token that created the journal (Asker.owner); empty: no token. */
+  /** The token that created the journal (`Asker.owner`). Empty if there was no token. */
   readonly owner: string;
   readonly retention: JournalRetention;
-  /** The entries above this number have no gap. How many there are below it is not known. */
+  /** Entries above this number are contiguous. The number of entries below it is unknown. */
   readonly gap: number;
-  /** When its numbers were given. Empty unless keepMs is above 0. */
+  /** When the journal's numbers were allocated. Empty unless keepMs is greater than 0. */
   readonly marks: readonly Mark[];
 }
 
@@ -66,7 +72,7 @@ interface Journal extends Omit<Stored, 'last'> {
   last: number;
   /** The prefix of its keys. */
   readonly prefix: string;
-  /** Hash of the prefix and the owner, which never change. */
+  /** Hash of the prefix and the owner, neither of which ever changes. */
   readonly nameHash: number;
 }
 
@@ -85,7 +91,7 @@ const JOURNAL = grownRecord<Pick<Stored, 'last' | 'owner'>, Pick<Stored, 'retent
   ({ retention, gap }) => keepsAll(retention) && gap === 0,
 );
 
-/** The cluster that gives the numbers, and the number below its first one. */
+/** The cluster that allocates the sequence numbers, and the number just below the first one it allocates. */
 interface Home {
   readonly cluster: ClusterId;
   readonly floor: number;
@@ -95,7 +101,7 @@ const HOME = record<Home>('home of the journals', {
   cluster: str('cluster', CLUSTER_ID_BYTES),
   floor: uint('floor'),
 });
-/** The key of its record has no prefix. There is one as soon as there is a journal. */
+/** The base record is stored under the empty prefix. It exists as soon as any journal does. */
 const HOME_KEY = '';
 
 export const TOO_MANY_JOURNALS = errorResult(
@@ -108,11 +114,11 @@ const NO_NUMBER = errorResult(
 );
 
 export class JournalTable {
-  /** The table's part of the content hash. */
+  /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
   private readonly journals = new Map<string, Journal>();
   private readonly journalsOf = new Holdings();
-  /** The prefixes of journals that do not keep everything. */
+  /** The prefixes of journals that have a retention limit. */
   private readonly trimmed = new Set<string>();
   private home: Home = { cluster: '', floor: 0 };
   private hasHome = false;
@@ -127,9 +133,9 @@ export class JournalTable {
     return this.dirty.size;
   }
 
-  /** To be called before the commands of each slot, with the cluster that the slot belongs to. */
+  /** Must be called before the commands of each slot, with the cluster that the slot belongs to. */
   enter(cluster: ClusterId, slot: Slot): void {
-    // Not only for the first slot: a replica that has started again must begin where the others do.
+    // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
     if (!this.hasHome && this.size === 0) this.home = { cluster, floor: floorAt(slot) };
     else if (cluster !== this.home.cluster) {
       this.setHome({ cluster, floor: this.highest() + RESTORE_STEP });
@@ -144,7 +150,7 @@ export class JournalTable {
     return this.journals.has(prefix);
   }
 
-  /** The last number that was given under the prefix. For a new prefix, the number before its first one. */
+  /** Returns the last number allocated under the prefix. For a new prefix, returns the number before its first one. */
   lastOf(prefix: string): number {
     return Math.max(this.journals.get(prefix)?.last ?? 0, this.home.floor);
   }
@@ -153,23 +159,23 @@ export class JournalTable {
     return this.journals.get(prefix)?.retention ?? KEEP_ALL;
   }
 
-  /** Up to `max` prefixes above `after`, in order. `within` begins all of them. */
+  /** Returns up to `max` prefixes that start with `within` and sort after `after`, in order. */
   prefixes(within: string, after: string, max: number): readonly string[] {
     const found = [...this.journals.keys()].filter((prefix) => prefix.startsWith(within) && prefix > after);
     return found.sort().slice(0, max);
   }
 
-  /** May the taker begin a journal? `begun`: how many it has begun with the same command. */
+  /** True if the quota owner may create a journal. `begun` is how many it has already created in the same command. */
   mayBegin(taker: Taker, begun = 0): boolean {
     return mayTake(taker, this.journalsOf.of(taker.owner) + begun, this.size + begun, JOURNALS_MAX);
   }
 
-  /** Notes the last number that was given under the prefix. */
+  /** Records the last number allocated under the prefix. */
   give(prefix: string, last: number, { owner }: Pick<Taker, 'owner'>, now: ClusterMs): void {
     const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
     const { keepMs } = journal.retention;
     if (journal.last > 0 && keepMs === 0) {
-      // Nearly all entries come here, so nothing is copied.
+      // Fast path, taken by nearly all entries: update in place without copying.
       this.hash.subtract(hashOf(journal));
       journal.last = last;
       this.hash.add(hashOf(journal));
@@ -178,8 +184,8 @@ export class JournalTable {
   }
 
   /**
-   * Notes an entry that was put by its key, as `kvctl load` does with those of another cluster. The next
-   * number is above it.
+   * Records an entry that was written directly by its key, as `kvctl load` does with the entries of another cluster.
+   * The next number allocated will be above it.
    */
   note({ prefix, number }: Numbered, taker: Taker, now: ClusterMs): void {
     const last = this.lastOf(prefix);
@@ -189,21 +195,21 @@ export class JournalTable {
     this.give(prefix, number, taker, now);
   }
 
-  /** Sets how much is kept. The age of entries that exist counts from now on. */
+  /** Sets the retention policy. The age of existing entries is counted from now. */
   keep(prefix: string, retention: JournalRetention, { owner }: Pick<Taker, 'owner'>, now: ClusterMs): void {
     const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
     const { last } = journal;
     this.put({ ...journal, retention, marks: marked([], { last, clusterMs: now }, retention.keepMs) });
   }
 
-  /** The entries of each journal that its retention no longer covers. */
+  /** Yields, for each journal, the entries that fall outside its retention policy. */
   *surplus(now: ClusterMs, prefixes: Iterable<string> = this.trimmed): Generator<Surplus> {
     for (const prefix of prefixes) {
       const journal = this.journals.get(prefix);
       if (journal === undefined || keepsAll(journal.retention)) continue;
       const { last, retention, gap, marks } = journal;
       const { keepEntries, keepMs } = retention;
-      // Counts only numbers above the last gap, because it is not known how many entries are below.
+      // Count only the numbers above the last gap, because the number of entries below it is unknown.
       const byCount = last - Math.max(this.home.floor, gap) > keepEntries ? last - keepEntries : 0;
       const byAge = givenBy(marks, now - keepMs);
       const through = keepEntries === 0 ? byAge : keepMs === 0 ? byCount : Math.min(byCount, byAge);
@@ -212,15 +218,15 @@ export class JournalTable {
   }
 
   /**
-   * For a state with losses, where the last numbers may be missing: whichever cluster goes on with it begins far above
-   * `highest`, and all numbers that are known.
+   * For a state that has lost records, possibly including the last allocated numbers. Any cluster that continues from
+   * this state starts numbering far above `highest` and all known numbers.
    */
   distrust(highest: number): void {
     this.setHome({ cluster: '', floor: Math.max(this.home.floor, highest) });
     for (const prefix of this.journals.keys()) this.dirty.add(prefix);
   }
 
-  /** The changes since the last call, as operations on logical keys, sealed with `flush`. */
+  /** Returns the changes since the last call, as operations on logical keys, sealed with `flush`. */
   takeChanges(flush: number): StoreOp[] {
     const ops = [...this.dirty].map((prefix) => {
       const key = logicalKey(KIND_JOURNAL, Buffer.from(prefix));
@@ -271,8 +277,8 @@ export class JournalTable {
   }
 
   /**
-   * The highest number that the state itself gave. Numbers that were put by hand may be far above, and count
-   * for their own journal only.
+   * The highest number that the state machine itself allocated. Numbers written by hand may be far higher, and affect
+   * only their own journal.
    */
   private highest(): number {
     let highest = this.home.floor;
@@ -283,12 +289,18 @@ export class JournalTable {
 
 export type Numbered = NonNullable<ReturnType<typeof numberInKey>>;
 
-/** The number in a key that looks as if the state had made it at this level; null: it does not. `key` is text (keyText). */
+/**
+ * Returns the sequence number in a key that has the form of one generated at this cluster version, otherwise null.
+ * `key` is a key string (`keyText()`).
+ */
 export function numberIn(key: string, level = LEVEL): Numbered | null {
   return key.startsWith('kvd/') ? numberInKey(keyBytes(key).toString('utf8'), level) : null;
 }
 
-/** The numbers that one command gives. They count once commit() is called, together with the command's changes. */
+/**
+ * Allocates the sequence numbers for one command. They take effect when `commit()` is called, together with the
+ * command's changes.
+ */
 export class NewNumbers {
   private readonly last = new Map<string, number>();
   private begun = 0;
@@ -298,7 +310,10 @@ export class NewNumbers {
     private readonly taker: Taker,
   ) {}
 
-  /** The next number under a prefix. `isFree`: does no key have it? Somebody may have put keys that nobody noted. */
+  /**
+   * Returns the next number under a prefix. `isFree` checks that no key has the number, because a client may have
+   * written keys that the table did not record.
+   */
   next(prefix: string, isFree: (number: number) => boolean): number | Failure {
     const before = this.last.get(prefix);
     if (before === undefined && !this.table.has(prefix)) {
@@ -316,7 +331,10 @@ export class NewNumbers {
   }
 }
 
-/** The number `from`, or one behind a taken one. Finds the end of a long row in few steps. null: there is none. */
+/**
+ * Returns `from` if it is free, otherwise a free number directly after a used one, or null if there is none. An
+ * exponential search finds the end of a long run in few steps.
+ */
 function firstFree(from: number, isFree: (number: number) => boolean): number | null {
   if (isFree(from)) return from;
   let taken = from;
@@ -333,7 +351,7 @@ function firstFree(from: number, isFree: (number: number) => boolean): number | 
   return free;
 }
 
-/** For a journal that begins at this slot: the number before its first one. */
+/** Returns the number before the first one of a journal that is created at this slot. */
 function floorAt(slot: Slot): number {
   return slot < RESTORE_STEP ? 0 : slot - (slot % FLOOR_GRAIN);
 }
@@ -377,29 +395,30 @@ function hashOfHome({ cluster, floor }: Home): Hash64 {
   return scratch;
 }
 
-// Remembers when the numbers of a journal were given, in few marks, to tell which entries are older than a time.
+// Time marks: a compact record of when a journal's numbers were allocated, used to find the entries older than a given
+// time.
 
-/** Says that all numbers up to `last` had been given at this time. */
+/** Records that all numbers up to `last` had been allocated by this time. */
 export interface Mark {
   readonly last: number;
   readonly clusterMs: ClusterMs;
 }
 
 /**
- * Returns the marks, ascending, with the new one added. Returns none if `keepMs` is 0, because then nobody
- * asks for ages.
+ * Returns the marks in ascending order, with the new one added. Returns none if `keepMs` is 0, because entry ages are
+ * then not needed.
  */
 export function marked(marks: readonly Mark[], next: Mark, keepMs: number): readonly Mark[] {
   if (keepMs === 0) return [];
   const grainMs = Math.ceil(keepMs / GRAINS);
   const grainOf = ({ clusterMs }: Mark): number => Math.floor(clusterMs / grainMs);
   const earlier = marks.filter((mark) => grainOf(mark) < grainOf(next));
-  // The last one of those that are too old covers the others.
+  // The newest of the expired marks subsumes the others.
   const old = earlier.findLastIndex(({ clusterMs }) => clusterMs + keepMs <= next.clusterMs);
   return [...earlier.slice(Math.max(0, old)), next];
 }
 
-/** The last number that was certainly given by this time; 0: none. */
+/** Returns the last number known to have been allocated by this time, or 0 if there is none. */
 export function givenBy(marks: readonly Mark[], clusterMs: ClusterMs): number {
   return marks.findLast((mark) => mark.clusterMs <= clusterMs)?.last ?? 0;
 }

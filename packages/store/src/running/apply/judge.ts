@@ -1,6 +1,6 @@
 /**
- * Judges commands when they are applied, and reads when they are answered. What it needs to know of the state
- * besides the rights is who owns sessions and leases.
+ * Authorizes commands when they are applied, and reads when they are served. Besides the permissions, the only state it
+ * needs is the ownership of sessions and leases.
  */
 import {
   type Asker,
@@ -34,16 +34,16 @@ export class RightsJudge {
     };
   }
 
-  /** Why this may not be done; null: it may. */
+  /** Returns the reason for denying the request, or null if it is allowed. */
   refusalOf(needs: () => readonly Need[], token: TokenId, wallMs: number): Refusal | null {
     if (!this.rights.enabled) return null;
     const asker = this.rights.askerOf(token, wallMs);
     return asker?.admin ? null : refusalOf(needs(), asker, this.owners);
   }
 
-  /** Why a decoded command may not be done; null: it may. */
+  /** Returns the reason for denying a decoded command, or null if it is allowed. */
   refusalOfCommand(decoded: Decoded, asker: Asker | null, level: number): Refusal | null {
-    // An admin may do everything, and finding the needs takes time.
+    // An admin is allowed everything, so skip the cost of computing the required permissions.
     if (!this.rights.enabled || asker?.admin) return null;
     return refusalOf(needsOf(decoded), asker, this.owners, level);
   }

@@ -1,6 +1,7 @@
 /**
- * The keys, with their history and leases. Every change of keys ends in `commit`, which makes one revision of
- * it and updates the hashes, the history, the leases and the watchers. (ARCHITECTURE, "History")
+ * The multi-version keyspace: the keys, with their history and leases. Every change to keys goes through `commit`,
+ * which creates one revision and updates the hashes, the history, the leases and the watchers. (ARCHITECTURE,
+ * "History")
  */
 import { isOfPrograms, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { TakenRevision } from '@kvd/replica';
@@ -37,10 +38,10 @@ import { Victims } from './victims.js';
 const NO_LEASE = { id: 0 };
 const TOGETHER_KEYS = 256;
 const FEW_RANGES = 8;
-/** The numbers in a note, and what a version has beside key and record. */
+/** The size of the numeric fields in a revision note, and the overhead of a version beyond its key and record. */
 const NOTE_BYTES = 32;
 const VERSION_BYTES = 48;
-/** Limit of the events that wait for watchers. */
+/** The size limit for events that are pending delivery to watchers. */
 const TAKEN_BYTES_MAX = 64 * 1024 * 1024;
 
 export class KeySpace {
@@ -52,7 +53,7 @@ export class KeySpace {
   readonly hash: Hash64;
   /** The values of `hash` after earlier revisions. */
   readonly hashes: RecentHashes;
-  /** Measure the history of the keys of programs, and of all others. */
+  /** Measure the size of the history, separately for the system keyspace and for all other keys. */
   readonly meters: { readonly others: HistoryMeter; readonly programs: HistoryMeter };
   private watched = false;
   private taken: TakenRevision[] = [];
@@ -83,15 +84,19 @@ export class KeySpace {
     return this.options.togetherKeys ?? TOGETHER_KEYS;
   }
 
-  /** The record of a key; null if it is absent. @throws StoreError damaged */
+  /**
+   * Returns the record of a key, or null if the key does not exist.
+   * @throws StoreError damaged
+   */
   lookup(key: string): KvRecord | null {
     const known = this.writeBack.get(key);
     return known === undefined ? this.load(key) : known;
   }
 
   /**
-   * The record that a change will supersede; null if the key is absent. It may be a stub, because a value on
-   * disk need not be read to become an earlier version. @throws StoreError damaged
+   * Returns the record that a change will supersede, or null if the key does not exist. The record may be a stub,
+   * because an on-disk value need not be read in order to become an earlier version.
+   * @throws StoreError damaged
    */
   before(key: string): KvRecord | null {
     const lent = this.lend(key);
@@ -99,8 +104,8 @@ export class KeySpace {
   }
 
   /**
-   * What before() returns, without a copy. Only for a change that is committed before anything else is looked
-   * up. The commit copies what it keeps.
+   * Like `before()`, but without a copy. Use it only for a change that is committed before any other lookup. The commit
+   * copies whatever it retains.
    */
   lend(key: string): KvRecord | null {
     const known = this.writeBack.lend(key);
@@ -115,7 +120,7 @@ export class KeySpace {
     return record;
   }
 
-  /** The record as it is on disk. Stubs are not put into the cache. */
+  /** Returns the record as stored on disk. Stubs are not cached. */
   private loadStored(key: string): KvRecord | null {
     // A queue can derive a key of any length from a hand-written value. No such key exists, and the cache cannot hold it.
     if (key.length > STORED_KEY_BYTES_MAX) return null;
@@ -126,12 +131,15 @@ export class KeySpace {
     return record;
   }
 
-  /** The record with its value. Reads the value if it is stored apart. @throws StoreError damaged */
+  /**
+   * Returns the record with its value, reading the value if it is stored separately.
+   * @throws StoreError damaged
+   */
   withValue(key: Uint8Array, record: KvRecord): KvRecord {
     return completed(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
   }
 
-  /** The record that a put makes in the next revision. `before` is the present one. */
+  /** Builds the record that a put creates in the next revision. `before` is the current record. */
   recordOfPut(
     key: Uint8Array,
     value: Uint8Array,
@@ -144,7 +152,7 @@ export class KeySpace {
     return putRecord(key, value, before, { revision: this.revision + 1, lease: name, apartBytes, account });
   }
 
-  /** Makes one revision of the changes, at most one for each key. Their records are for revision + 1. */
+  /** Commits the changes, at most one per key, as one revision. Their records must be built for revision + 1. */
   commit(changes: readonly Change[], note: RevisionNote): Revision {
     this.hashes.add(this.hash);
     this.revision += 1;
@@ -156,7 +164,7 @@ export class KeySpace {
     return this.revision;
   }
 
-  /** As commit, for changes that include deletions of very many keys. */
+  /** Like `commit()`, for changes that include bulk deletions. */
   commitLarge(changes: readonly (Change | Victims)[], note: RevisionNote): Revision {
     this.hashes.add(this.hash);
     this.revision += 1;
@@ -172,8 +180,8 @@ export class KeySpace {
   }
 
   /**
-   * The changes that delete these keys: one for each key, or a single one for very many. Of `ranges` that are deleted
-   * at once each may be small, and all together large.
+   * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many. `ranges`
+   * is the number of ranges deleted at once, which may each be small but large in total.
    */
   changesOf(victims: Victims, ranges = 1): readonly (Change | Victims)[] {
     const togetherKeys = ranges > FEW_RANGES ? this.togetherKeys / FEW_RANGES : this.togetherKeys;
@@ -189,8 +197,8 @@ export class KeySpace {
   }
 
   /**
-   * The same keys with all their records. Whether records were left out while the range was read depends on what this
-   * replica had flushed, so it must not decide how the keys are deleted.
+   * Returns the same keys with all their records loaded. Whether records were omitted when the range was read depends
+   * on what this replica had flushed, so it must not affect how the keys are deleted.
    */
   withAllRecords(victims: Victims): Victims {
     if (victims.isWhole) return victims;
@@ -199,7 +207,7 @@ export class KeySpace {
     return whole;
   }
 
-  /** Notes how much room the history of a change takes. */
+  /** Records how much space a change takes in the history. */
   private measure(key: string, bytes: number): void {
     this.meters[isOfPrograms(key) ? 'programs' : 'others'].add(this.revision, bytes);
   }
@@ -220,7 +228,7 @@ export class KeySpace {
     }
   }
 
-  /** The changes that end a lease. `loaded`: what the disk has of its keys, if it was read before. */
+  /** Returns the changes that delete a lease's keys. `loaded` holds their on-disk records, if they were prefetched. */
   endOf(lease: LeaseState, loaded: LoadedRange | undefined): readonly (Change | Victims)[] {
     const keys = [...lease.keys].sort();
     if (loaded === undefined) return keys.map((key) => ({ key, before: this.before(key), after: null }));
@@ -230,7 +238,10 @@ export class KeySpace {
     return this.changesOf(victims);
   }
 
-  /** The record of a key that exists, from one of the layers or the disk. @throws StoreError damaged */
+  /**
+   * Returns the record of an existing key, from one of the layers or from disk.
+   * @throws StoreError damaged
+   */
   private recordIn(key: string, layers: readonly Layer[], disk: Victims): KvRecord {
     const layer = layers.find((each) => each.get(key) !== undefined);
     const record = layer === undefined ? disk.recordAt(disk.indexOf(key)) : layer.get(key);
@@ -243,7 +254,9 @@ export class KeySpace {
     if (!wanted) this.takeRevisions();
   }
 
-  /** The revisions since the last call, in order. The latest are left out if all together are too large. */
+  /**
+   * Returns the revisions since the last call, in order. The newest are omitted if the total size exceeds the limit.
+   */
   takeRevisions(): readonly TakenRevision[] {
     const { taken } = this;
     if (taken.length > 0) this.taken = [];
@@ -280,8 +293,8 @@ export class KeySpace {
   }
 
   /**
-   * Notes a revision for the watchers, with all values. Beyond the limit it notes nothing: watchers then read
-   * the history, page by page.
+   * Queues a revision's events for the watchers, with all values. Beyond the size limit nothing is queued, and watchers
+   * read the history page by page instead.
    */
   private tell(changes: readonly Change[], note: RevisionNote): void {
     for (const { before, after } of changes)
@@ -298,7 +311,7 @@ export class KeySpace {
     return { type: 'put', entry: entryOf(bytes, after), previous };
   }
 
-  /** A copy of the record with its value. Takes the value from the cache if the record is still there. */
+  /** Returns a copy of the record with its value. Uses the cached value if the record is still in the cache. */
   private superseded(key: string, record: KvRecord): KvRecord {
     if (!isStub(record)) return Buffer.from(record);
     const cached = this.writeBack.cache.get(key);
@@ -307,13 +320,16 @@ export class KeySpace {
   }
 }
 
-/** About how much room the history takes for a revision, and for a change of a key. `before`: size of what it replaced. */
+/**
+ * Estimate the space that a revision, and a change to a key, take in the history. `before` is the size of the replaced
+ * record.
+ */
 const bytesOfNote = ({ principal, reason, idempotencyKey }: RevisionNote): number =>
   NOTE_BYTES + principal.length + reason.length + idempotencyKey.length;
 const bytesOfChange = (key: number, before: number | null): number =>
   EVENT_BYTES + key + (before === null ? 0 : VERSION_BYTES + key + before);
 
-/** The range from the first changed key to the last. */
+/** Returns the smallest range that covers all changed keys. */
 function hullOf(changes: readonly (Change | Victims)[]): TakenRevision['untold'] {
   const ends = changes.flatMap((change) =>
     change instanceof Victims ? [change.keys[0] as string, change.keys.at(-1) as string] : [change.key],
@@ -322,13 +338,14 @@ function hullOf(changes: readonly (Change | Victims)[]): TakenRevision['untold']
   return { from: keyBytes(inOrder[0] ?? ''), to: keyBytes(`${inOrder.at(-1) ?? ''}\0`) };
 }
 
-// The hash of all keys after each of the latest revisions, since the state was loaded.
+// A ring buffer of the hash of all keys after each recent revision, going back no further than the loading of the
+// state.
 
-/** How many revisions have their hash kept. Together they take half a megabyte. */
+/** The number of revisions whose hash is retained. They take half a megabyte in total. */
 const KEPT = 2 ** 16;
 
 class RecentHashes {
-  /** Two numbers for each revision. New ones overwrite the oldest. */
+  /** Two numbers per revision. New entries overwrite the oldest. */
   private readonly halves = new Uint32Array(2 * KEPT);
   private first: Revision;
   private end: Revision;

@@ -1,9 +1,9 @@
 /**
- * Leases on cluster time, and their keys. The table is part of the state: it depends on the log alone. It
- * lies in memory, and flushes write what changed.
+ * The lease table: leases, whose TTLs run on cluster time, and the keys attached to them. The table is part of the
+ * replicated state and depends only on the log. It is held in memory, and flushes write what changed.
  *
- * A lease does not end by itself. The leader proposes its end, and apply checks whether it is due, so no
- * replica's own clock decides.
+ * A lease does not expire by itself. The leader proposes its expiry and apply checks that it is due, so no replica's
+ * local clock decides.
  */
 import {
   type ClusterMs,
@@ -32,9 +32,9 @@ import { mayTake, sortMap, Table, type Taker } from './table.js';
 export interface LeaseState extends LeaseName {
   readonly ttlMs: number;
   readonly expiresMs: ClusterMs;
-  /** The token that the lease was granted to (Asker.owner); empty: no token. */
+  /** The token that the lease was granted to (`Asker.owner`). Empty if there was no token. */
   readonly owner: string;
-  /** The keys as text. */
+  /** The attached keys, as key strings. */
   readonly keys: Set<string>;
   /** The part of the content hash that covers the records of its keys. */
   readonly keysHash: Hash64;
@@ -48,23 +48,23 @@ const DUE_KEYS_MAX = 10_000;
 const LEASE = grownRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<LeaseState, 'owner'>>(
   'lease',
   { ttlMs: uint('time to live'), expiresMs: uint('end') },
-  // Missing without tokens, also in older directories.
+  // Absent for leases granted without a token, and in older data directories.
   { owner: str('owner', OWNER_BYTES_MAX) },
   () => ({ owner: '' }),
   ({ owner }) => owner === '',
 );
 
 export class LeaseTable extends Table {
-  /** The leases by number, ascending while `isInOrder`. */
+  /** The leases by id, in ascending order while `isInOrder` is true. */
   private readonly leases = new Map<LeaseId, LeaseState>();
   private readonly leasesOf = new Holdings();
   private isInOrder = true;
-  /** The highest number in `leases`, or a higher one. */
+  /** An upper bound on the ids in `leases`. */
   private highest: LeaseId = 0;
 
-  /** Leases that ended, by number. The records of their keys are still to be deleted. */
+  /** Revoked or expired leases, by id, whose key attachment records have yet to be deleted. */
   private ended = new Map<LeaseId, LeaseState>();
-  /** No lease is due before this time. */
+  /** No lease expires before this time. */
   private nextDueMs: ClusterMs = 0;
 
   get size(): number {
@@ -81,7 +81,7 @@ export class LeaseTable extends Table {
     return mayTake(taker, this.leasesOf.of(taker.owner), this.leases.size, LEASES_MAX);
   }
 
-  /** How many leases the owner holds. */
+  /** Returns the number of leases that the owner holds. */
   countOf(owner: string): number {
     return this.leasesOf.of(owner);
   }
@@ -90,14 +90,14 @@ export class LeaseTable extends Table {
     return this.leases.get(id);
   }
 
-  /** The first number from `id` on that no lease has. */
+  /** Returns the first unused lease id at or above `id`. */
   freeFrom(id: LeaseId): LeaseId {
     let free = id;
     while (this.leases.has(free)) free += 1;
     return free;
   }
 
-  /** The caller makes sure that no lease has the number. */
+  /** The caller must ensure that the id is unused. */
   grant(name: LeaseName, terms: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
     this.bury(name.id);
     this.leasesOf.add(terms.owner, 1);
@@ -107,8 +107,8 @@ export class LeaseTable extends Table {
   }
 
   /**
-   * Notes at once that the keys of an ended lease are to be deleted. The next lease with its number may have
-   * the same keys, whose records must not be deleted afterwards.
+   * Queues the deletion of a removed lease's key attachment records immediately. The next lease with the same id may
+   * have the same keys, and its records must not be deleted afterward.
    */
   private bury(id: LeaseId): void {
     const ended = this.ended.get(id);
@@ -122,7 +122,7 @@ export class LeaseTable extends Table {
     this.put({ ...lease, expiresMs: now + lease.ttlMs });
   }
 
-  /** Removes the lease and the records of its keys. */
+  /** Removes the lease and its key attachment records. */
   remove(lease: LeaseState): void {
     this.forget(lease);
     this.leases.delete(lease.id);
@@ -158,9 +158,9 @@ export class LeaseTable extends Table {
   }
 
   /**
-   * The leases that are due. Owners take turns, so that nobody's lock waits for thousands of leases of another one; of
-   * each, those that end first come first. At most `max`, and no more than have DUE_KEYS_MAX keys together, because all
-   * of them end in one go.
+   * Returns the leases that are due to expire. Owners are served round-robin, so that one owner's lock does not wait
+   * behind thousands of another's leases; each owner's leases are ordered by expiry time. Returns at most `max` leases,
+   * with at most DUE_KEYS_MAX keys in total, because they all expire in one step.
    */
   due(now: ClusterMs, max: number): LeaseId[] {
     if (now < this.nextDueMs) return [];
@@ -226,7 +226,10 @@ export class LeaseTable extends Table {
     return withDeletions(super.takeChanges(flush), ended.values());
   }
 
-  /** Loads a lease. Its keys may have come before. @throws StoreError damaged */
+  /**
+   * Loads a lease. Its keys may already have been loaded.
+   * @throws StoreError damaged
+   */
   loadLease(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     const { ttlMs, expiresMs, owner } = decodeRecord(logical, body, LEASE);
@@ -250,7 +253,10 @@ export class LeaseTable extends Table {
     this.addKey(lease, keyText(logical.subarray(1 + U53_BYTES)));
   }
 
-  /** To be called after the last record was loaded. @throws StoreError damaged */
+  /**
+   * Must be called after the last record has been loaded.
+   * @throws StoreError damaged
+   */
   loaded(): void {
     this.sort();
     for (const { id, ttlMs } of this.leases.values())
@@ -276,7 +282,7 @@ export class LeaseTable extends Table {
 
 const noKeys = (): Pick<LeaseState, 'keys' | 'keysHash'> => ({ keys: new Set(), keysHash: new Hash64() });
 
-/** Adds the deletions of the records that say which keys these leases had. */
+/** Appends the deletions of these leases' key attachment records. */
 function* withDeletions(ops: Iterable<StoreOp>, ended: Iterable<LeaseState>): Generator<StoreOp> {
   yield* ops;
   for (const lease of ended) for (const key of lease.keys) yield { key: leasedKey(lease, key), value: null };
@@ -294,7 +300,7 @@ function nameKey(prefix: string, lease: LeaseName): Buffer {
   return key;
 }
 
-/** The lease that the key of a record names. */
+/** Decodes the lease that a record's key refers to. */
 function nameIn(logical: Buffer): LeaseName {
   const leaseId = longLeaseId(logical, 1);
   return { id: readLease(logical, 1), ...(leaseId !== undefined && { leaseId }) };

@@ -1,7 +1,7 @@
 /**
- * What commands do to the state; exactly-once.ts sees to it that each does so once. The result depends on the log
- * alone: this class has no clock but cluster time, and reads nothing but the state. It never writes to the
- * disk.
+ * The deterministic state machine: applies commands to the state. exactly-once.ts ensures that each takes effect only
+ * once. The result depends only on the log: this class has no clock other than cluster time, and reads nothing but the
+ * state. It never writes to disk.
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import {
@@ -79,13 +79,13 @@ import type { Taker } from './table.js';
 import { isFailure, type LiveIn, noLease, runTxn, type TxnCall } from './txn.js';
 import { Victims } from './victims.js';
 
-/** A slot holds fewer commands than this, so slot * this + index is a unique number for a command. */
+/** A slot holds fewer commands than this, so slot * COMMANDS_PER_SLOT + index identifies a command uniquely. */
 const COMMANDS_PER_SLOT = 2 ** 16;
 
 const NO_KEY = new Uint8Array(0);
 /**
- * The result of a command above the level in force. Members of a lower level do nothing with it either. A
- * leader does not propose such a command.
+ * The result of a command that requires more than the cluster version in effect. Members that support only a lower
+ * version also treat it as a no-op. A leader does not propose such a command.
  */
 const LEVEL_TOO_LOW = errorResult('KVD_LEVEL_TOO_LOW', 'not every member understands this command');
 type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
@@ -93,7 +93,7 @@ type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
 export class StateModel {
   readonly generation: number;
   readonly space: KeySpace;
-  /** Where earlier versions lie on disk. */
+  /** Where earlier versions are stored on disk. */
   readonly spans: VersionSpans;
   readonly compactedRevision = new CompactedRevision();
   readonly sessions: SessionTable;
@@ -108,18 +108,18 @@ export class StateModel {
   appliedThrough: Slot;
   clusterMs: ClusterMs;
   compactRevision: Revision;
-  /** The one for the keys of programs, if it is higher. */
+  /** The compact revision of the system keyspace. It applies if it is higher than `compactRevision`. */
   private programsCompactRevision: Revision;
   retention: Retention;
   configurations: readonly ConfigurationAt[];
-  /** The highest ballot of the batches applied. */
+  /** The highest ballot of any applied batch. */
   leader: LeaderBallot;
   readonly runningHash: Hash64;
-  /** The index in its batch of the command that is being applied; null outside any command. */
+  /** The index in its batch of the command being applied, or null outside any command. */
   commandIndex: number | null = null;
-  /** The highest level that this program understands. */
+  /** The highest cluster version that this build supports. */
   private readonly level: number;
-  /** That of the slot that is applied. */
+  /** The cluster version at the slot being applied. */
   private slotLevel = 0;
 
   /** Everything in the state except the keys. */
@@ -173,7 +173,7 @@ export class StateModel {
 
   private readonly lookup = (key: string): KvRecord | null => this.space.lookup(key);
 
-  /** The record on disk under a logical key. */
+  /** Reads the on-disk record under a logical key. */
   readonly onDisk = (logical: Buffer): Buffer | undefined =>
     this.store.get(stateKey(this.generation, logical));
 
@@ -187,7 +187,11 @@ export class StateModel {
     if (revision < oldest) throw compacted(revision, oldest);
   }
 
-  /** Reads as of a revision. If that is compacted meanwhile, this explains all other errors. @throws as checkRevision() */
+  /**
+   * Runs a read as of a revision. If the revision is compacted during the read, that error replaces any other, since it
+   * explains them.
+   * @throws as checkRevision()
+   */
   *asOf<T>(revision: Revision, range: TextRange, read: Steps<T>): Steps<T> {
     this.checkRevision(revision, range);
     try {
@@ -197,23 +201,26 @@ export class StateModel {
     }
   }
 
-  /** Reads of this range below this revision are refused: they could not tell everything. */
+  /** Reads of this range below the returned revision are rejected, because their results could be incomplete. */
   compactRevisionOf(range: TextRange): Revision {
     const { compactRevision, programsCompactRevision } = this;
     return holdsPrograms(range) ? Math.max(compactRevision, programsCompactRevision) : compactRevision;
   }
 
-  /** May what programs did to their keys in this revision be gone, though others did not? */
+  /** True if this revision's changes to system keys may have been compacted, even though its other changes were not. */
   mayLack(revision: Revision): boolean {
     return revision <= this.programsCompactRevision;
   }
 
-  /** The head of the state as of now. The history on the disk is as in the present one. */
+  /**
+   * Returns the current head of the state. The fields that describe the on-disk history are taken from the existing
+   * head.
+   */
   head({ kept, programsFrom }: StateHead): StateHead {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
     const { others, programs } = this.space.meters;
-    // Members of lower levels would not understand the marks.
+    // Members on a lower cluster version would not understand the marks.
     const hasMarks = this.levelAt(appliedThrough + 1) >= HISTORY_LEVEL;
     const marks = {
       others: hasMarks ? [...others.marks] : [],
@@ -239,8 +246,8 @@ export class StateModel {
   }
 
   /**
-   * Applies a slot; the caller makes sure that slots come in order (S6). `decoded`: the value's batch. The commands
-   * after the one that made `lastRevision` are left out.
+   * Applies a slot. The caller must ensure that slots arrive in order (S6). `decoded` is the batch in `value`. Commands
+   * after the one that created `lastRevision` are skipped.
    */
   apply(
     slot: Slot,
@@ -295,19 +302,22 @@ export class StateModel {
   }
 
   /**
-   * Rule: a batch of a lower ballot than one applied before does nothing. Neither its commands nor its time
-   *   count.
-   * Why: its leader was overtaken when too few had accepted the batch, and a later leader had to propose it
-   *   again. Its clients may have sent their requests again long ago, and the results that would show this
-   *   may be forgotten. Leases may have been granted since by an earlier cluster time than the batch has.
-   * Why safe: nobody was told of its results. Its leader would answer when it applies the slot, and there the
-   *   batch does nothing either.
+   * Rule: a batch whose ballot is lower than that of an already applied batch is a no-op. Neither its commands nor its
+   *   time take effect.
+   * Why: its leader was superseded before enough replicas had accepted the batch, and a later leader had to propose it
+   *   again. Its clients may have retried their requests long ago, and the stored results that would reveal this may
+   *   have been discarded. Leases may have been granted since at a cluster time earlier than the batch's.
+   * Why safe: no client has received its results. Its leader would respond when it applies the slot, and the batch is a
+   *   no-op there too.
    */
   private isOvertaken(ballot: LeaderBallot): boolean {
     return ballot.counter > 0 && compareLeaders(ballot, this.leader) < 0;
   }
 
-  /** Rights as they are told. Members of lower levels know only a part. */
+  /**
+   * Builds the report of tokens and permissions. Fields that members on a lower cluster version do not support are
+   * omitted.
+   */
   report(token: TokenId, wallMs: number, list: boolean): AuthReport {
     const { roles = [], ...report } = this.rights.report(token, wallMs, list);
     const level = this.levelAt(this.appliedThrough + 1);
@@ -337,13 +347,13 @@ export class StateModel {
     };
   }
 
-  /** The level that decides which commands count in a slot. */
+  /** The cluster version that determines which commands take effect in a slot. */
   levelAt(slot: Slot): number {
     return Math.min(this.level, levelAt(this.configurations, slot));
   }
 
   /**
-   * Moves cluster time on; it never goes back. Sessions and results expire before the commands of the slot
+   * Advances cluster time, which never moves backward. Sessions and stored results expire before the slot's commands
    * run.
    */
   private advanceClock(clusterMs: ClusterMs): void {
@@ -363,11 +373,13 @@ export class StateModel {
     for (const value of [slot, revision, clusterMs, content.a, content.b, latest])
       this.runningHash.mix(value);
     for (const value of [compactRevision, keepRevisions, keepMs]) this.runningHash.mix(value);
-    // Below HISTORY_LEVEL it is always 0, and members of lower levels do not know it.
+    // Below HISTORY_LEVEL this is always 0, and members on a lower cluster version do not have it.
     if (this.programsCompactRevision > 0) this.runningHash.mix(this.programsCompactRevision);
   }
 
-  /** The error that the command would get now because of its ranges; null if there is none. */
+  /**
+   * Dry run: returns the error that the command would currently get because of its ranges, or null if there is none.
+   */
   refusalOf(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
     const command = plainOf(decoded);
     if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
@@ -387,7 +399,7 @@ export class StateModel {
         return this.once.runKeyed(decoded, call);
       case 'plain': {
         const { reason } = decoded;
-        // What a token proves counts, and not what the client says.
+        // The identity proven by a token takes precedence over the one that the client claims.
         const principal = call.asker || decoded.principal;
         return this.runPlain(
           decoded.command,
@@ -427,7 +439,7 @@ export class StateModel {
   }
 
   private mutate(command: Mutation, call: Call, session: Session | null): CommandResult {
-    // Checked after the stored results, so that a retry always gets its answer.
+    // Checked after the stored results, so that a retry always gets its original response.
     if (groupsOf(command).some((group) => group.some((range) => call.ranges.refused.has(range))))
       return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
     switch (command.type) {
@@ -532,7 +544,10 @@ export class StateModel {
     return this.rights.accounts.refusalOf(writer, changes, this.slotLevel);
   }
 
-  /** Deleting a job deletes its steps, so a small command could make a revision of any size. */
+  /**
+   * Deleting a job also deletes its steps, so without a limit a small command could create an arbitrarily large
+   * revision.
+   */
   private tooManySteps(
     changes: readonly (Change | Victims)[],
     replaced?: ReplacedJobs,
@@ -542,7 +557,7 @@ export class StateModel {
     return errorResult('KVD_TOO_LARGE', message);
   }
 
-  /** The key may be that of a journal entry or a job whose number its writer has chosen. */
+  /** The key may belong to a journal entry or a job whose sequence number was chosen by the writer. */
   private noteNumber(key: string, { taker }: Call): void {
     const found = taker.level < JOURNALS_LEVEL ? null : numberIn(key, taker.level);
     if (found !== null) this.journals.note(found, taker, this.clusterMs);
@@ -571,7 +586,10 @@ export class StateModel {
     return this.space.commit(isOfQueue ? this.withJobs(changes, note, settlement) : changes, note);
   }
 
-  /** The dispatcher cannot see into keys that are deleted together. If queues have some, the leader's timers follow up. */
+  /**
+   * The dispatcher cannot inspect the keys of a bulk deletion. If some of them belong to queues, the leader's timers
+   * follow up.
+   */
   private commitLarge(
     changes: readonly (Change | Victims)[],
     note: RevisionNote,
@@ -588,7 +606,7 @@ export class StateModel {
     return this.space.commitLarge(changes, note);
   }
 
-  /** Adds what queues do by themselves after these changes. */
+  /** Appends the changes that queues make automatically as a result of these changes. */
   private withJobs(
     changes: readonly Change[],
     { wallMs }: RevisionNote,
@@ -667,7 +685,7 @@ export class StateModel {
     };
   }
 
-  /** Looks up the ranges of one command, in order. */
+  /** Returns a function that resolves the ranges of one command, in order, to their live keys. */
   private live(ranges: PreparedRanges, inSlot: SlotTally): LiveIn {
     const tally = new CommandTally(inSlot);
     return (range) => {
@@ -697,7 +715,7 @@ export class StateModel {
     return { type: 'lease', lease: id, ttlMs: lease.ttlMs };
   }
 
-  /** Ends the lease, unless it was kept alive since the leader proposed its end. */
+  /** Expires the lease, unless it was renewed after the leader proposed its expiry. */
   private expireLease(id: LeaseId, call: Call): void {
     const lease = this.leases.get(id);
     if (lease === undefined || lease.expiresMs > this.clusterMs) return;
@@ -739,13 +757,13 @@ export class StateModel {
     };
   }
 
-  /** Cluster time for the history. 0: members of earlier releases could not read it. */
+  /** The cluster time to record in the history. 0 if members running earlier releases could not read it. */
   private get notedMs(): ClusterMs {
     return this.slotLevel >= TIMES_LEVEL ? this.clusterMs : 0;
   }
 }
 
-/** Used for a command that is only tried, before it is carried out. */
+/** The quota owner for a dry run of a command, before it is actually applied. */
 const NOBODY: Taker = { owner: '', isReplica: true, level: LEVEL };
 
 function tooLarge(done: ReturnType<LiveIn> | ReturnType<typeof runTxn>): CommandResult | null {
@@ -756,7 +774,10 @@ function isSingle(change: Change | Victims): change is Change {
   return !(change instanceof Victims);
 }
 
-/** `changes`, with the single ones replaced by `settled`. What is new in `settled` comes last. */
+/**
+ * Returns `changes` with the single-key changes replaced by those in `settled`. Changes that appear only in `settled`
+ * come last.
+ */
 function inOriginalOrder(
   changes: readonly (Change | Victims)[],
   settled: readonly Change[],

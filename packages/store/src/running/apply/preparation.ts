@@ -1,6 +1,6 @@
 /**
- * Reads what a slot needs from the disk before it is applied, because apply must not wait: the ranges that are
- * deleted or compared, and the keys of leases that end.
+ * Prefetches what a slot needs from disk before it is applied, because apply must not block on I/O: the ranges that are
+ * deleted or compared, and the keys of leases that are revoked or expire.
  */
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitAsked } from '@kvd/protocol';
@@ -46,12 +46,12 @@ interface Prepared {
 
 export class Preparation {
   readonly foresight = new Foresight();
-  /** What was read for the slot that is applied next. */
+  /** The data prefetched for the next slot to be applied. */
   private prepared: Prepared | null = null;
 
   /**
-   * Returns true if nothing has to be read. Else `done` is called when apply may begin.
-   * @throws StoreError, ApplyError; `done` gets the same kinds
+   * Returns true if nothing has to be read. Otherwise `done` is called once apply may begin.
+   * @throws StoreError, ApplyError; the same kinds of error are passed to `done`
    */
   prepare(model: StateModel, value: Value, done: Done<void>): boolean {
     try {
@@ -66,8 +66,8 @@ export class Preparation {
     const prepared: Prepared = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
     const level = model.levelAt(model.appliedThrough + 1);
-    // A command above the slot's level does nothing. Members of that level do not even know that it has
-    // ranges, so these are left out.
+    // A command above the slot's cluster version is a no-op. Members on that version cannot even tell that it has
+    // ranges, so its ranges are left out.
     const understood = batch.commands.filter((_, index) => levelNeeded(batch, index) <= level);
     const groups = understood.map(plainOf).flatMap(groupsOf);
     const all = groups.flat();
@@ -96,7 +96,7 @@ export class Preparation {
     return false;
   }
 
-  /** What was read for the value that is applied now. */
+  /** Returns the data prefetched for the value that is about to be applied. */
   take(value: Value): Omit<Prepared, 'value'> {
     const { prepared } = this;
     this.prepared = null;
@@ -104,8 +104,8 @@ export class Preparation {
   }
 
   /**
-   * Reads the ranges of a command before it is proposed. `done` gets the error that the command would have
-   * now; null: it would have none.
+   * Prefetches the ranges of a command before it is proposed. `done` receives the error that the command would
+   * currently get, or null if there is none.
    */
   foresee(model: StateModel, command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
     const decoded = decode(command);
@@ -115,7 +115,7 @@ export class Preparation {
       try {
         done(error !== null || disk === null ? null : model.refusalOf(decoded, { ...NO_RANGES, disk }));
       } catch {
-        // A record is damaged. Apply will meet it too and report it.
+        // A record is corrupt. Apply will also encounter it and report it.
         done(null);
       }
     });
@@ -136,19 +136,18 @@ function batchIn(value: Value): DecodedBatch {
   return value.type === 'batch' ? decodeSlot(value.bytes) : NO_BATCH;
 }
 
-// What a leader reads for a range deletion or compare before it proposes the command. Apply must not wait for the disk,
-// so these reads come first (delete-ranges.ts). If the leader reads them before the proposal, no other
-// command waits for them.
+// Leader-side prefetch: reads the keys of a range deletion or compare before the command is proposed. Apply must not
+// block on disk I/O, so these reads have to precede it (delete-ranges.ts). If the leader does them before proposing, no
+// other command has to wait for them.
 //
-// The result of the command does not depend on this. Apply uses what was read here together with the layers
-// that were written since. If something is missing, because another leader proposed the command or much has
-// changed, it is read before apply.
+// The prefetch does not affect the command's result. Apply combines the prefetched data with the layers written since.
+// If anything is missing, because another leader proposed the command or much has changed, it is read before apply.
 
-/** Keys kept for all commands on their way through the log. A single range may have more. */
+/** The limit on keys cached for all in-flight commands together. A single range may exceed it. */
 const KEYS_KEPT_MAX = 800_000;
-/** What was read is dropped after this many flushes, because the command will not come any more. */
+/** Prefetched data is dropped after this many flushes, because its command is no longer expected. */
 const FLUSHES_MAX = 64;
-/** Keys read beyond what a command may delete, because commands before it may take some away. */
+/** Extra keys to read beyond what a command may delete, because earlier commands may remove some. */
 const MARGIN = 150_000;
 
 interface Foreseen extends LoadedRange {
@@ -163,11 +162,14 @@ type Loaded = ReadonlyMap<RangeRead, LoadedRange>;
 class Foresight {
   private readonly queue = new SerialQueue();
   private kept: Foreseen[] = [];
-  /** Layers that are newer than the read under way; null when there is none. */
+  /** The layers that are newer than the read in progress, or null if no read is in progress. */
   private layers: Layer[] | null = null;
   private epoch = 0;
 
-  /** Reads the ranges of a command; null: the state was replaced. One at a time, because the leader serves others too. */
+  /**
+   * Reads the ranges of a command. The result is null if the state was replaced. Reads run one at a time, because the
+   * leader has other clients to serve.
+   */
   read(model: StateModel, groups: readonly RangeGroup[], done: Done<Loaded | null>): void {
     runInTurn(this.queue, model.store, this.load(model, groups, this.epoch), done);
   }
@@ -176,8 +178,8 @@ class Foresight {
     const loaded = new Map<RangeRead, LoadedRange>();
     const isAlone = groups.length === 1 && groups[0]?.length === 1;
     for (const group of groups) {
-      // A command with a compare of too many keys is refused, so it is not proposed. So is a deletion of too
-      // many keys, unless its branch is not taken.
+      // A command that compares too many keys is rejected, so it is never proposed. The same holds for one that deletes
+      // too many keys, unless that branch is not taken.
       const margin = isAlone || group.some(isCompare) ? 1 : MARGIN;
       const tally = new GroupTally(margin - 1);
       for (const read of group) {
@@ -199,8 +201,8 @@ class Foresight {
   }
 
   /**
-   * Returns what was read for the ranges of a batch. Other commands of the batch may take away up to
-   * `changes` keys. A read that stopped early is enough if more keys than are allowed remain in any case.
+   * Returns the prefetched data for the ranges of a batch. Other commands in the batch may remove up to `changes` keys.
+   * A read that stopped early is sufficient if the range would exceed its key limit regardless.
    */
   take(ranges: readonly RangeRead[], changes: number): Loaded {
     const taken = new Map<RangeRead, Foreseen>();

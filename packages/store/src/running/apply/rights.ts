@@ -1,6 +1,7 @@
 /**
- * Tokens, and whether rights are on. The table is part of the state: it depends on the log alone. It lies in
- * memory, and flushes write what changed. RIGHTS.md has the rules.
+ * The authentication and authorization table: tokens, their permissions, and whether authentication is enabled. The
+ * table is part of the replicated state and depends only on the log. It is held in memory, and flushes write what
+ * changed. The rules are in RIGHTS.md.
  */
 import {
   type Asker,
@@ -58,13 +59,16 @@ import { DONE, errorResult } from './batches.js';
 import { ROLE, RoleTable } from './roles.js';
 import { logicalKey, sortMap, Table } from './table.js';
 
-/** A token as the state has it. What was added at IDENTITY_LEVEL is 0 in tokens from before. */
+/** A token as stored in the state. The fields added at IDENTITY_LEVEL are 0 in older tokens. */
 interface StoredToken extends Token {
-  /** A number that every new token gets. It stays when the token gets another secret or other rights. */
+  /** A number assigned to each new token. It is preserved when the token's secret or permissions change. */
   readonly identity: number;
-  /** When it ends, on the cluster's clock; 0: `rights.endsMs` decides, on the wall's. */
+  /** The expiry time in cluster time. If 0, `rights.endsMs` applies, in wall-clock time. */
   readonly endsAtMs: ClusterMs;
-  /** Certificates that are valid from earlier on do not stand for it, because the name was revoked then. */
+  /**
+   * Certificates that became valid before this time do not authenticate as this token, because the name was revoked at
+   * that time.
+   */
   readonly certificatesFromMs: number;
   readonly more: MoreRights;
   readonly password: Password | null;
@@ -73,7 +77,10 @@ interface StoredToken extends Token {
 
 type CommandOf<Type> = Extract<RightsCommand, { readonly type: Type }>;
 
-/** A token with what it may do. That is worked out when it is next used: thousands may have a role that changes. */
+/**
+ * A token with its effective permissions. These are computed lazily, because a change to a role may affect thousands of
+ * tokens.
+ */
 class Kept {
   private known: Asker | null = null;
 
@@ -92,40 +99,43 @@ class Kept {
     return this.known;
   }
 
-  /** A role of the token has changed. */
+  /** Invalidates the cached principal after one of the token's roles has changed. */
   forgetAsker(): void {
     this.known = null;
   }
 }
 
-/** The circumstances of a command that changes rights. */
+/** The context of a command that changes permissions. */
 interface RightsCall {
-  /** A number for the slot and the place in its batch. */
+  /** A number that identifies the slot and the command's index in its batch. */
   readonly position: number;
   readonly wallMs: number;
-  /** The level of the slot. */
+  /** The cluster version at the slot. */
   readonly level: number;
-  /** The name of the token that asks. */
+  /** The name of the requesting token. */
   readonly by: string;
 }
 
 const SETTINGS = record<{ enabled: boolean }>('settings of rights', { enabled: bool('enabled') });
-/** The settings have the key that a token without a name would have. There is a record only while rights are on. */
+/** The settings are stored under the empty token name. The record exists only while authentication is enabled. */
 const SETTINGS_KEY = '';
-/** Begins the keys of names that were revoked. Names have no control characters. */
+/** The key prefix for revoked names. Names cannot contain control characters. */
 const REVOKED_PREFIX = '\x01';
 const ROLE_PREFIX = '\x02';
 const LOGIN_KEYS = '\x03';
 const CHANGES_KEY = '\x04';
 const ACCOUNT_PREFIX = '\x05';
 const CHANGES = uint('changes of rights');
-/** The keys for logins, one after the other; the latest comes last. */
+/** The concatenated login keys, newest last. */
 const KEYS = record<{ keys: Uint8Array }>('login keys', {
   keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
 });
-/** When the token of a name was revoked. A certificate from before that does not stand for a later token of the name. */
+/**
+ * When a name's token was revoked. A certificate from before that time does not authenticate as a later token of the
+ * same name.
+ */
 interface Revocation {
-  /** A number made of the slot and the place in its batch, which gives the order. */
+  /** A number derived from the slot and the index in its batch, which orders the revocations. */
   readonly position: number;
   readonly wallMs: number;
 }
@@ -166,17 +176,20 @@ const ADMIN: TokenRights = { admin: true, grants: [], endsMs: 0, rate: 0 };
 const REPLICA: Asker = askerOf({ name: '', rights: ADMIN });
 
 export class RightsTable extends Table {
-  /** Changes whenever something in the table does, so that open watches are judged again. */
+  /** Incremented whenever the table changes, so that open watches are authorized again. */
   version = 0;
-  /** How many commands have changed tokens, roles or `enabled`, from ETCD_LEVEL on. The same on all replicas. */
+  /**
+   * The number of commands that have changed tokens, roles or `enabled`, counted from ETCD_LEVEL on. Identical on all
+   * replicas.
+   */
   changes = 0;
   private on = false;
-  /** Set by the state whenever time goes on. */
+  /** Set by the state machine whenever cluster time advances. */
   clusterMs: ClusterMs = 0;
   readonly accounts = new Accounts((name, body) => this.store(ACCOUNT_PREFIX + name, body));
   private readonly byName = new Map<string, Kept>();
   private readonly byId = new Map<TokenId, Kept>();
-  /** In the order in which they were revoked. */
+  /** In order of revocation. */
   private readonly revoked = new Map<string, Revocation>();
   private readonly roles = new RoleTable();
   private keys: Uint8Array = NO_KEYS;
@@ -189,17 +202,17 @@ export class RightsTable extends Table {
     return this.on;
   }
 
-  /** The public keys of replicas that sign logins, one after the other. Another object after each change. */
+  /** The concatenated public keys of the replicas that sign logins. Each change replaces the object. */
   get loginKeys(): Uint8Array {
     return this.keys;
   }
 
-  /** The password of the token with this name; null: it has none, or there is no such token. */
+  /** Returns the password of the named token, or null if it has none or does not exist. */
   passwordOf(name: string): Password | null {
     return this.byName.get(name)?.token.password ?? null;
   }
 
-  /** The holder of the token with this id at this time; null: there is no such token, or it has ended. */
+  /** Returns the principal for this token id at this time, or null if the token does not exist or has expired. */
   askerOf(id: TokenId, wallMs: number): Asker | null {
     if (id === NO_TOKEN) return null;
     if (id === OWN_TOKEN) return REPLICA;
@@ -207,7 +220,7 @@ export class RightsTable extends Table {
     return kept === undefined || this.hasEnded(kept.token, wallMs) ? null : kept.asker;
   }
 
-  /** The cluster's time at which the next token ends; null: none does. */
+  /** The cluster time of the next token expiry, or null if there is none. */
   get nextEndMs(): ClusterMs | null {
     let next: ClusterMs | null = null;
     for (const { token } of this.byName.values())
@@ -218,12 +231,12 @@ export class RightsTable extends Table {
   private find(shown: TokenId): Kept | undefined {
     const id = sentIdOf(shown, IDENTITY_LEVEL);
     const kept = this.byId.get(id);
-    // A member of a lower level, or one that lags, does not send the date of a certificate.
+    // A member that is on a lower cluster version, or is lagging, does not send the certificate's date.
     if (kept?.token.id === id || kept?.token.password?.login === id) return kept;
     if (kept !== undefined) return kept.token.certificatesFromMs === 0 ? kept : undefined;
     const { undated, validFromMs } = splitSentId(id);
     const named = this.byId.get(undated);
-    // Certificates tell whole seconds.
+    // Certificate dates have a resolution of one second.
     const isNew = named !== undefined && validFromMs + 1_000 > named.token.certificatesFromMs;
     return isNew ? named : undefined;
   }
@@ -233,12 +246,14 @@ export class RightsTable extends Table {
     return rights.endsMs !== 0 && wallMs >= rights.endsMs;
   }
 
-  /** The name under which the token owns sessions and leases; empty: there is no such token. */
+  /**
+   * Returns the name under which the token owns sessions and leases, or an empty string if the token does not exist.
+   */
   ownerNamed(name: string): string {
     return this.byName.get(name)?.asker.owner ?? '';
   }
 
-  /** The token for which the keys of an account count. Null: none. */
+  /** Returns the principal whose quota the keys of an account count against, or null if there is none. */
   askerOfAccount(number: number): Asker | null {
     const owner = this.accounts.ownerOf(number);
     return owner === '' ? null : (this.byName.get(nameOfOwner(owner))?.asker ?? null);
@@ -248,22 +263,22 @@ export class RightsTable extends Table {
     return this.byName.has(name);
   }
 
-  /** Was there a token of this name that is gone? */
+  /** True if a token with this name existed and was revoked. */
   wasRevoked(name: string): boolean {
     return this.revoked.has(name);
   }
 
-  /** The name of a token, even if it has ended; empty: no token has this id. */
+  /** Returns the name of a token, even an expired one, or an empty string if no token has this id. */
   nameOf(id: TokenId): string {
     return this.find(id)?.token.name ?? '';
   }
 
-  /** The name under which the token owns sessions and leases, even if it has ended. */
+  /** Returns the name under which the token owns sessions and leases, even if it has expired. */
   ownerOf(id: TokenId): string {
     return this.find(id)?.asker.owner ?? '';
   }
 
-  /** @param list all tokens, and not only the one that asks */
+  /** @param list report all tokens, not only the requesting one */
   report(id: TokenId, wallMs: number, list: boolean): AuthReport {
     const { name = '', admin = false } = this.askerOf(id, wallMs) ?? {};
     const own = this.byName.get(name);
@@ -278,12 +293,12 @@ export class RightsTable extends Table {
     return { enabled: this.on, name, admin, tokens, roles };
   }
 
-  /** How often the token may ask in a second; 0: there is no limit. */
+  /** The token's rate limit in requests per second, or 0 if it is unlimited. */
   rateOf(id: TokenId): number {
     return this.on ? (this.find(id)?.token.rights.rate ?? 0) : 0;
   }
 
-  /** How many bytes the token may write in a second; 0: there is no limit. */
+  /** The token's write rate limit in bytes per second, or 0 if it is unlimited. */
   rateBytesOf(id: TokenId): number {
     return this.on ? (this.find(id)?.token.quota.rateBytes ?? 0) : 0;
   }
@@ -310,8 +325,9 @@ export class RightsTable extends Table {
   }
 
   /**
-   * Tokens from before IDENTITY_LEVEL end by the wall clock. From that level on, all end by the cluster's: that never
-   * goes back, and one machine with a wrong clock does not move it.
+   * Converts token expiry to cluster time. Tokens created before IDENTITY_LEVEL expire by the wall clock. From that
+   * cluster version on, all tokens expire by cluster time, which never moves backward and is not affected by one
+   * machine with a wrong clock.
    */
   endByClusterTime(wallMs: number): void {
     for (const { token } of this.byName.values())
@@ -325,7 +341,7 @@ export class RightsTable extends Table {
     return Math.min(Math.max(1, this.clusterMs + endsMs - wallMs), Number.MAX_SAFE_INTEGER);
   }
 
-  /** Returns the changes since the last call, for the event rights-changed. */
+  /** Returns the changes since the last call, for the `rights-changed` event. */
   takeNews(): readonly RightsChange[] {
     return this.news.splice(0);
   }
@@ -348,19 +364,22 @@ export class RightsTable extends Table {
     this.hash.add(recordHash(logical, body));
   }
 
-  /** To be called after the last record was loaded. */
+  /** Must be called after the last record has been loaded. */
   loaded(): void {
     sortMap(this.revoked, ([, a], [, b]) => a.position - b.position);
     // Tokens may have been loaded before their roles.
     for (const kept of this.byName.values()) kept.forgetAsker();
   }
 
-  /** Is it the logical key of an account? */
+  /** True if this is the logical key of a quota account. */
   static isOfAccount(logical: Buffer): boolean {
     return logical.toString('utf8', 1).startsWith(ACCOUNT_PREFIX);
   }
 
-  /** For a state with losses: where there are tokens, the record that turns rights on may be among them. */
+  /**
+   * For a state that has lost records: enables authentication if there are tokens, because the record that enables it
+   * may be among those lost.
+   */
   turnOnIfUsed(): void {
     if (this.byName.size > 0) this.turn(true);
   }
@@ -389,7 +408,8 @@ export class RightsTable extends Table {
       case 'token-revoke':
         return this.revoke(command.name, call);
       case 'auth-enable': {
-        // A second one would end the first admin's token. Only the owner of a machine wants that (by: '').
+        // Enabling again would invalidate the first admin's token. Only the owner of a machine would want that (`by` is
+        // empty).
         if (this.on && call.by !== '')
           return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
         const made = this.newToken(command.name, command.token, ADMIN, call);
@@ -410,7 +430,7 @@ export class RightsTable extends Table {
       case 'role-grant':
         return this.changeRole(command);
       case 'login-key':
-        // An admin's own key would let him in as anybody, also after his rights have ended.
+        // An admin who registered a key could log in as any user, even after losing admin permissions.
         if (this.on && call.by !== '') return errorResult('KVD_FORBIDDEN', 'only replicas sign logins');
         if (command.key.length !== LOGIN_KEY_BYTES)
           return errorResult('KVD_BAD_REQUEST', `a login key has ${LOGIN_KEY_BYTES} bytes`);
@@ -427,7 +447,7 @@ export class RightsTable extends Table {
     const result = this.roles.run(command);
     if (result.type === 'error') return result;
     this.write(ROLE_PREFIX + role, this.roles.bodyOf(role));
-    // replace() moves a token to the end of the map, so the loop meets it once more, without the role.
+    // replace() moves a token to the end of the map, so the loop visits it again, this time without the role.
     for (const kept of this.byName.values()) {
       if (!kept.token.more.roles.includes(role)) continue;
       if (command.type === 'role-delete') this.replace(withRole(kept.token, role, false));
@@ -446,7 +466,7 @@ export class RightsTable extends Table {
     return this.edit(name, (token) => withRole(token, role, given));
   }
 
-  /** Changes a token, but never the last admin into somebody else. */
+  /** Modifies a token, but never demotes the last admin. */
   private edit(name: string, change: (token: StoredToken) => Partial<StoredToken>): CommandResult {
     const kept = this.byName.get(name);
     if (kept === undefined) return unknown(name);
@@ -488,7 +508,7 @@ export class RightsTable extends Table {
     return roles.find((role) => !isBuiltIn(role) && !this.roles.has(role));
   }
 
-  /** Gives the token other rights. Its secret and what it owns stay. */
+  /** Replaces the token's permissions. It keeps its secret and everything it owns. */
   private update({ name, rights, more, quota }: CommandOf<'token-update'>, wallMs: number): CommandResult {
     const missing = this.missingRole(more ?? NO_MORE);
     if (missing !== undefined) return noRole(missing);
@@ -498,7 +518,7 @@ export class RightsTable extends Table {
     }));
   }
 
-  /** What changes in a token. All that `update` and `quota` do not have, or have as null, stays. */
+  /** Returns the updated fields of a token. Anything that is absent or null in `update` and `quota` stays unchanged. */
   private limited(
     before: StoredToken,
     update: CommandOf<'token-limit'>['limits'],
@@ -528,9 +548,9 @@ export class RightsTable extends Table {
   }
 
   /**
-   * Refuses to make the last admin into somebody else; `after` null: to remove it. One that has only a certificate
-   * does not replace one with a secret or a password: it may be that nobody has the certificate. Members of lower levels
-   * do not look at that.
+   * Prevents lockout: rejects demoting the last admin, or removing it if `after` is null. A certificate-only admin is
+   * no substitute for one with a secret or a password, because the certificate may not be in anyone's possession.
+   * Members on a lower cluster version do not make that distinction.
    */
   private whyNeeded({ token }: Kept, after: StoredToken | null, level: number): CommandResult | null {
     if (!this.on) return null;
@@ -582,13 +602,13 @@ export class RightsTable extends Table {
     this.write(LOGIN_KEYS, keys.length === 0 ? null : encodeAs(KEYS, { keys }));
   }
 
-  /** Writes a record. Null removes it. */
+  /** Writes a record, or deletes it if the body is null. */
   private write(name: string, body: Uint8Array | null): void {
     this.store(name, body);
     this.version += 1;
   }
 
-  /** The same for a record that changes nobody's rights. */
+  /** Like `write()`, for a record that does not affect any permissions. */
   private store(name: string, body: Uint8Array | null): void {
     this.rewrite(logicalKey(KIND_RIGHTS, Buffer.from(name)), this.bodies.get(name) ?? null, body);
     if (body === null) this.bodies.delete(name);
@@ -611,7 +631,7 @@ export class RightsTable extends Table {
     if (this.on === on) return;
     this.on = on;
     this.write(SETTINGS_KEY, on ? ON : null);
-    // While rights were off, everybody could add one.
+    // While authentication was disabled, any client could add a login key.
     if (on) this.setKeys(NO_KEYS);
   }
 
@@ -622,8 +642,8 @@ export class RightsTable extends Table {
 }
 
 /**
- * The ids under which the token is found: those of its secret, of its logins, and of a certificate of its
- * name, with and without its date.
+ * Returns the ids under which the token is indexed: those of its secret, of its logins, and of a certificate for its
+ * name, with and without a date.
  */
 function idsOf({ name, id, password: kept }: StoredToken): readonly TokenId[] {
   const logins = kept === null ? [] : [kept.login];
@@ -631,7 +651,7 @@ function idsOf({ name, id, password: kept }: StoredToken): readonly TokenId[] {
 }
 
 /**
- * Copies the rights, so that the state can keep them: those of a command are views on the bytes of a whole
+ * Copies the permissions so that the state can retain them. Those in a command are views into the buffer of a whole
  * batch.
  */
 function ownMore({ ranges, roles }: MoreRights = NO_MORE): MoreRights {
@@ -670,7 +690,7 @@ function isAdmin({ rights, more }: StoredToken): boolean {
   return rights.admin || more.roles.includes(ROOT_ROLE);
 }
 
-/** How an admin without an end gets in. The later, the better. */
+/** How a non-expiring admin can authenticate, from least to most dependable. */
 const ADMIN_KINDS = ['none', 'by certificate', 'by secret or password'] as const;
 type AdminKind = (typeof ADMIN_KINDS)[number];
 

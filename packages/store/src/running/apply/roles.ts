@@ -1,6 +1,6 @@
 /**
- * The roles: rights by range that have a name. Part of the table of rights (rights.ts), which writes and hashes the
- * records, and gives the rights of a role to the tokens that have it.
+ * Roles: named sets of key range permissions (role-based access control). They are part of the permissions table
+ * (rights.ts), which writes and hashes the records and grants a role's permissions to the tokens that have the role.
  */
 import {
   BACKUP_ROLE,
@@ -27,19 +27,19 @@ export class RoleTable {
     return this.byName.has(name);
   }
 
-  /** All rights of these roles. */
+  /** Returns the combined permissions of these roles. */
   rangesOf(names: readonly string[]): readonly RangeGrant[] {
     return names.flatMap((name) => this.byName.get(name) ?? []);
   }
 
-  /** The roles by name. `names`: only these. */
+  /** Lists the roles, sorted by name. If `names` is given, lists only those. */
   list(names: readonly string[] = [...this.byName.keys()]): readonly Role[] {
     return names
       .toSorted()
       .flatMap((name) => (this.byName.has(name) ? [{ name, ranges: this.rangesOf([name]) }] : []));
   }
 
-  /** The body of a role's record; null: there is no such role. */
+  /** Returns the body of a role's record, or null if the role does not exist. */
   bodyOf(name: string): Uint8Array | null {
     const ranges = this.byName.get(name);
     return ranges === undefined ? null : encodeAs(ROLE, { ranges });
@@ -77,7 +77,7 @@ export class RoleTable {
       return errorResult('KVD_NOT_FOUND', `the role ${role} has no right to exactly this range`);
     if (given && others.length >= ROLE_GRANTS_MAX)
       return errorResult('KVD_OVERLOADED', `the role ${role} has ${ROLE_GRANTS_MAX} rights`);
-    // The command's bytes are a view on a whole batch.
+    // The command's bytes are a view into a whole batch.
     const { access, from, to } = grant;
     const own = { access, from: Uint8Array.from(from), to: Uint8Array.from(to) };
     this.byName.set(role, given ? [...others, own].toSorted(byRange) : others);

@@ -1,10 +1,10 @@
 /**
- * The sessions of clients, with the stored results that make a retry harmless (S8). The table is part of the
- * state: it depends on the log alone. It lies in memory, and flushes write what changed.
+ * Client sessions, with the stored results that make retries safe (S8). The table is part of the replicated state and
+ * depends only on the log. It is held in memory, and flushes write what changed.
  *
- * On disk, results lie in blocks of RESULTS_PER_BLOCK sequences. Most results are forgotten before a flush. A
- * block is written again only when it got a new result, so it may hold forgotten ones; those below the
- * session's lowest unanswered sequence do not count.
+ * On disk, results are stored in blocks of RESULTS_PER_BLOCK sequence numbers. Most results are discarded before a
+ * flush. A block is rewritten only when it gains a result, so it may still contain discarded ones; results below the
+ * session's lowest unanswered sequence number are ignored.
  */
 import { crc32 } from 'node:zlib';
 import {
@@ -35,41 +35,42 @@ import { blockOf, resultKey, resultsKey, sessionKey, sessionOf } from '../state/
 import { mayTake, sortMap, type Taker } from './table.js';
 
 const RESULTS_PER_BLOCK = 256;
-/** Limit of the stored results of all sessions. Further commands are refused as overloaded. */
+/** The limit on stored results across all sessions. Further commands are rejected as overloaded. */
 const RESULTS_MAX = 2_000_000;
 /**
- * The activity of a session is noted only once in this time (of the cluster's clock), so that not every
- * command changes its record. Sessions live this much longer than SESSION_TTL_MS, so none ends early.
+ * A session's activity is recorded at most once per this interval of cluster time, so that not every command modifies
+ * its record. Sessions live this much longer than SESSION_TTL_MS, so none expires early.
  */
 export const ACTIVITY_GRAIN_MS = 10_000;
 
 export interface Session {
   readonly id: SessionId;
   /**
-   * The owner of the session (Asker.owner). Without a token, the author that the client names; may be empty.
+   * The owner of the session (`Asker.owner`). Without a token, this is the author that the client claims, which may be
+   * empty.
    */
   readonly principal: string;
   activeMs: ClusterMs;
-  /** Results of lower sequences are forgotten. */
+  /** Results with lower sequence numbers have been discarded. */
   lowest: number;
   readonly results: Map<number, CommandResult>;
   /** Blocks with results that are not on disk yet. */
   readonly dirtyBlocks: Set<number>;
   /** Blocks that are on disk. */
   readonly diskBlocks: Set<number>;
-  /** Results that are too large for a block, by sequence. Each has a record of its own. */
+  /** Results that are too large for a block, by sequence number. Each has its own record. */
   readonly large: Map<number, { readonly bytes: number; onDisk: boolean }>;
   /** Size of all large results. */
   largeBytes: number;
   onDisk: boolean;
 }
 
-/** Limit of an encoded result in a block. Only results of transactions can be larger. */
+/** The size limit for an encoded result in a block. Only transaction results can be larger. */
 const RESULT_BYTES_MAX = 2048;
-/** This many results are within RESULT_BYTES_MAX if each is a number of at most 64 bits. */
+/** This many results fit within RESULT_BYTES_MAX if each is a number of at most 64 bits. */
 const FEW_RESULTS = 32;
 const NUMBERS: ReadonlySet<TxnOperationResult['type']> = new Set(['put', 'added', 'deleted', 'appended']);
-/** Limit of the large results of all sessions. */
+/** The limit on the total size of large results across all sessions. */
 const LARGE_RESULTS_BYTES_MAX = 64 * 1024 * 1024;
 
 const SESSION = record<Pick<Session, 'activeMs' | 'lowest' | 'principal'>>('session', {
@@ -81,9 +82,9 @@ const SESSION = record<Pick<Session, 'activeMs' | 'lowest' | 'principal'>>('sess
 const writer = new MsgpackWriter();
 
 export class SessionTable {
-  /** The table's part of the content hash. */
+  /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
-  /** By noted activity: the first session expires first. */
+  /** Ordered by recorded activity, so the first session expires first. */
   private readonly sessions = new Map<SessionId, Session>();
   private readonly dirty = new Set<Session>();
   private readonly removed = new Map<SessionId, Session>();
@@ -112,7 +113,7 @@ export class SessionTable {
     return this.sessionsOf.of(owner);
   }
 
-  /** Ends all sessions of an owner that is gone. */
+  /** Closes all sessions of an owner that no longer exists. */
   endOf(owner: string): void {
     if (this.sessionsOf.of(owner) === 0) return;
     for (const session of this.sessions.values()) if (session.principal === owner) this.remove(session);
@@ -128,7 +129,7 @@ export class SessionTable {
     this.dirty.add(session);
   }
 
-  /** Notes that the session was active. */
+  /** Records that the session was active. */
   touch(session: Session, now: ClusterMs): void {
     if (now - session.activeMs < ACTIVITY_GRAIN_MS) return;
     this.changeMeta(session, now, session.lowest);
@@ -136,7 +137,7 @@ export class SessionTable {
     this.sessions.set(session.id, session);
   }
 
-  /** Forgets the results below `lowest`. */
+  /** Discards the results below `lowest`. */
   advance(session: Session, lowest: number): void {
     const before = session.lowest;
     if (lowest <= before) return;
@@ -148,16 +149,15 @@ export class SessionTable {
     }
   }
 
-  /** True if there is room for one more result. */
+  /** True if there is capacity for one more result. */
   hasRoom(session: Session, taker: Taker): boolean {
     if (session.results.size >= SESSION_IN_FLIGHT_MAX) return false;
     return mayTake(taker, this.resultsOf.of(session.principal), this.results, RESULTS_MAX);
   }
 
   /**
-   * True if there is room for a large result. A session may use as much as is left free. So a client that
-   * does not acknowledge its results is refused before others are. (Dynamic thresholds: Choudhury and Hahne,
-   * 1998)
+   * True if there is capacity for a large result. A session may use as much space as remains free, so a client that
+   * does not acknowledge its results is rejected before others are. (Dynamic thresholds: Choudhury and Hahne, 1998)
    */
   hasRoomForLarge(session: Session): boolean {
     return session.largeBytes < LARGE_RESULTS_BYTES_MAX - this.largeBytes;
@@ -188,7 +188,7 @@ export class SessionTable {
     }
   }
 
-  /** The changes since the last call, as operations on logical keys, sealed with `flush`. */
+  /** Returns the changes since the last call, as operations on logical keys, sealed with `flush`. */
   takeChanges(flush: number): StoreOp[] {
     const ops: StoreOp[] = [];
     for (const session of this.removed.values()) {
@@ -246,7 +246,7 @@ export class SessionTable {
     this.addLarge(session, sequence, body.length, true);
   }
 
-  /** To be called after the last record was loaded. Sorts the sessions by expiry. */
+  /** Must be called after the last record has been loaded. Sorts the sessions by expiry. */
   loaded(): void {
     sortMap(this.sessions, ([, a], [, b]) => a.activeMs - b.activeMs || a.id - b.id);
   }
@@ -320,14 +320,17 @@ function newSession(id: SessionId, activeMs: ClusterMs, lowest: number, principa
   };
 }
 
-/** Size of a large result; 0 for any other. Only results of transactions can be large. */
+/** Returns the size of a large result, or 0 for any other. Only transaction results can be large. */
 export function largeBytesOf(result: CommandResult): number {
   if (result.type !== 'txn' || isSmall(result)) return 0;
   const bytes = encodeResult(result).length;
   return bytes > RESULT_BYTES_MAX ? bytes : 0;
 }
 
-/** True when the types of the results say that they are small. To encode them would take longer than most commands. */
+/**
+ * True if the result types alone show that the results are small. Encoding them would take longer than most commands
+ * do.
+ */
 function isSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boolean {
   return results.length <= FEW_RESULTS && results.every(({ type }) => NUMBERS.has(type));
 }
@@ -394,7 +397,7 @@ function resultHash(session: SessionId, sequence: number, result: CommandResult)
   scratch.mix(sequence);
   if (result.type === 'put') scratch.mix(result.revision);
   else if (result.type === 'txn' && result.results.length === 1 && result.results[0]?.type === 'appended') {
-    // An entry of a journal. There may be as many of these as puts.
+    // Fast path for a journal append, which may be as frequent as a put.
     scratch.mix(result.revision);
     scratch.mix(result.results[0].index);
   } else scratch.mix(crc32(encodeResult(result)) + 2 ** 52);

@@ -1,4 +1,7 @@
-/** What the tables of the state have in common: all of it but the keys. They lie in memory, and flushes write what changed. */
+/**
+ * The base class of the state's tables, which hold everything except the keys. Tables are held in memory, and flushes
+ * write what changed.
+ */
 
 import { hasRoomFor, IDENTITY_LEVEL } from '@kvd/protocol';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
@@ -6,23 +9,29 @@ import { Hash64, recordHash } from '../../bytes/content-hash.js';
 import { seal } from '../../bytes/sealed.js';
 import type { StoreOp } from '../../database/ordered-store.js';
 export class Table {
-  /** The table's part of the content hash. */
+  /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
-  /** Bodies to write, by logical key as text; null: to be deleted. */
+  /** The record bodies to write, by logical key as a key string. Null marks a deletion. */
   protected dirty = new Map<string, Uint8Array | null>();
 
   get dirtySize(): number {
     return this.dirty.size;
   }
 
-  /** The changes since the last call, as operations on logical keys. Each is sealed with `flush` when it is written. */
+  /**
+   * Returns the changes since the last call, as operations on logical keys. Each is sealed with `flush` when it is
+   * written.
+   */
   takeChanges(flush: number): Iterable<StoreOp> {
     const { dirty } = this;
     this.dirty = new Map();
     return sealed(dirty, flush);
   }
 
-  /** Changes a record, for the hash and for the next flush. A body is null where there is no record. */
+  /**
+   * Updates the hash for a changed record and queues the record for the next flush. A null body means that the record
+   * does not exist.
+   */
   protected rewrite(key: Buffer, before: Uint8Array | null, after: Uint8Array | null): void {
     if (before !== null) this.hash.subtract(recordHash(key, before));
     if (after !== null) this.hash.add(recordHash(key, after));
@@ -42,7 +51,7 @@ export function logicalKey(kind: number, name: Uint8Array): Buffer {
   return Buffer.concat([Buffer.of(kind), name]);
 }
 
-/** Puts the entries of a map in another order. */
+/** Sorts the entries of a map in place. */
 export function sortMap<Key, Value>(
   map: Map<Key, Value>,
   compare: (a: [Key, Value], b: [Key, Value]) => number,
@@ -52,15 +61,15 @@ export function sortMap<Key, Value>(
   for (const [key, value] of entries) map.set(key, value);
 }
 
-// The client that wants one more of something with a common limit, and whether there is room for it (shares.ts in
-// protocol).
+// The client that requests one more unit of a resource with a shared limit, and the check whether there is capacity for
+// it (shares.ts in protocol).
 
 export interface Taker {
-  /** The owner of what the command makes (Asker.owner); empty: no token. */
+  /** The owner of whatever the command creates (`Asker.owner`). Empty if there is no token. */
   readonly owner: string;
-  /** Is it a replica that asks for itself? It always counts as one that holds nothing. */
+  /** True for a replica acting on its own behalf, which always counts as holding nothing. */
   readonly isReplica: boolean;
-  /** The level of the slot. Members of lower levels keep no reserve. */
+  /** The cluster version at the slot. Members on lower versions keep no reserve. */
   readonly level: number;
 }
 

@@ -1,4 +1,4 @@
-/** Works out what a transaction does, all or nothing. Changes nothing itself. */
+/** Evaluates an atomic transaction and returns its changes and results, without modifying the state. */
 import {
   type Compare,
   type CompareNumber,
@@ -36,7 +36,7 @@ export interface TxnDone {
   readonly succeeded: boolean;
   readonly changes: readonly (Change | Victims)[];
   readonly results: readonly TxnOperationResult[];
-  /** New jobs whose ids had other keys before the transaction. The dispatcher deletes those. */
+  /** New jobs whose ids had other keys before the transaction. The dispatcher deletes those keys. */
   readonly replaced: ReplacedJobs;
 }
 
@@ -46,26 +46,26 @@ const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a ke
 
 const NONE_REPLACED: ReplacedJobs = new Map();
 
-/** Returns the keys in a range, or why they cannot be deleted or compared. */
+/** Returns the live keys in a range, or the reason why they cannot be deleted or compared. */
 export type LiveIn = (range: RangeRead) => Victims | Failure;
 
 export function isFailure(done: TxnDone | Victims | Failure): done is Failure {
   return 'type' in done;
 }
 
-/** What a transaction has to know besides the keys. */
+/** The context that a transaction needs besides the keys. */
 export interface TxnCall {
   readonly liveIn: LiveIn;
-  /** For the entries of journals and the jobs of queues. */
+  /** Allocates sequence numbers for journal entries and jobs. */
   readonly numbers: NewNumbers;
   readonly queues: QueueTable;
-  /** The account for a key that the command writes. */
+  /** Returns the quota account for a key that the command writes. */
   readonly accountFor: (key: Uint8Array) => number;
-  /** The level of the slot. */
+  /** The cluster version at the slot. */
   readonly level: number;
-  /** Limits the results together. Nothing is read beyond it. */
+  /** The limit on the total size of the results. Reading stops once it is exceeded. */
   readonly bytesMax: number;
-  /** The place of the command in the log. */
+  /** The command's position in the log. */
   readonly position: number;
   /** The time at which the command was proposed. */
   readonly wallMs: number;
@@ -75,8 +75,8 @@ export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): Txn
   const { liveIn } = call;
   let succeeded = command.compares.every((compare) => holds(space, compare));
   for (const compare of command.ranges ?? []) {
-    // Every range is looked at, even if a condition has failed already: whether a range is too large must not
-    // depend on other conditions.
+    // Every range is checked, even if a condition has already failed: whether a range is too large must not depend on
+    // other conditions.
     const live = liveIn(compare);
     if (isFailure(live)) return live;
     succeeded &&= holdsInRange(space, compare, live);
@@ -97,27 +97,27 @@ export function runTxn(space: KeySpace, command: TxnCommand, call: TxnCall): Txn
 }
 
 class Branch {
-  /** By key, in order. Keys that are deleted together are stored under the first of them. */
+  /** Indexed by key, in order. A bulk deletion is stored under its first key. */
   readonly changes = new Map<string, Change | Victims>();
   readonly results: TxnOperationResult[] = [];
   replaced: Map<string, string> | null = null;
-  /** The keys `job/ID` of the jobs that this branch has added, or finished without keeping their id. */
+  /** The `job/ID` keys of the jobs that this branch has added, or has finished without retaining their id. */
   private jobs: Map<string, 'added' | 'finished'> | null = null;
   private readonly deleted: Victims[] = [];
   private readonly attached = new Map<LeaseId, number>();
   private bytes = 0;
   private putBytes = 0;
-  /** How many ids of jobs were made. */
+  /** The number of job ids generated. */
   private ids = 0;
 
   constructor(
     private readonly space: KeySpace,
     private readonly call: TxnCall,
-    /** Number of its range deletions. */
+    /** The number of range deletions in the branch. */
     private readonly deletions: number,
   ) {}
 
-  /** To be called after each operation. */
+  /** Enforces the result size limit. Must be called after each operation. */
   refuseLarge(): Failure | null {
     this.bytes += partBytesHint(this.results.at(-1) as TxnOperationResult);
     const { bytesMax } = this.call;
@@ -130,7 +130,7 @@ class Branch {
     switch (operation.type) {
       case 'get': {
         const record = this.recordOf(keyText(operation.key));
-        // A copy of the key: a stored result must not keep the memory of the whole batch.
+        // Copy the key, so that a stored result does not retain the buffer of the whole batch.
         const entry = record === null ? null : entryOf(keyBytes(keyText(operation.key)), record);
         this.results.push({ type: 'entry', entry });
         return null;
@@ -175,7 +175,7 @@ class Branch {
     return this.space.recordOfPut(key, value, before, this.call.accountFor(key), lease);
   }
 
-  /** The decoder refuses branches that name a key twice, but the state has made some of these keys. */
+  /** The decoder rejects branches that name a key twice, but some of these keys are generated by the state machine. */
   private change(key: string, before: KvRecord | null, after: KvRecord | null): Failure | null {
     if (this.changes.has(key)) return CHANGED_TWICE;
     this.changes.set(key, { key, before, after });
@@ -227,7 +227,7 @@ class Branch {
     const placeOf = (each: number): string => jobPlace(jobOrder(each, terms?.priority), dueMs);
     const number = this.nextNumber(prefix, placeOf);
     if (typeof number !== 'number') return number;
-    // The branch may have ended a job with the same id. Together that is one change of its key.
+    // The branch may have finished a job with the same id. Both steps together count as one change to its key.
     this.changes.delete(job);
     const failure =
       this.write(jobs + name, record) ?? this.write(prefix + placeOf(number), Buffer.from(name));
@@ -246,7 +246,7 @@ class Branch {
     this.jobs.set(key, what);
   }
 
-  /** Below STRICT_QUEUES_LEVEL: deletes what is kept for a job that is over, whose id another one gets. */
+  /** Below STRICT_QUEUES_LEVEL: deletes the retained keys of a finished job whose id is being reused. */
   private clear(queue: QueueIndex, id: string): Failure | null {
     for (const key of queue.keysOf(id)) {
       const failure = this.changeTo(`${prefixOf(queue.name)}${key}`, null);
@@ -282,14 +282,14 @@ class Branch {
     return null;
   }
 
-  /** Puts or deletes a key that the state has made. */
+  /** Puts or deletes a key generated by the state machine. */
   private changeTo(key: string, value: Uint8Array | null): Failure | null {
     const before = this.space.before(key);
     if (value === null) return before === null ? null : this.change(key, before, null);
     return this.change(key, before, this.recordOfPut(keyBytes(key), value, before, 0));
   }
 
-  /** The next number under a prefix. `placeOf` returns the end of the key for a number. */
+  /** Returns the next sequence number under a prefix. The callback returns the key suffix for a number. */
   private nextNumber(prefix: string, placeOf: (number: number) => string): number | Failure {
     const isFree = (number: number): boolean =>
       this.space.lend(keyText(Buffer.from(prefix + placeOf(number)))) === null;
@@ -297,8 +297,9 @@ class Branch {
   }
 
   /**
-   * An id that no job has, and that nobody chooses, as he may choose the number of a row of his database: the time and
-   * the place of the command in the log, and for further jobs of the command a number behind it.
+   * Generates an unused job id, in a form that a client would not choose (as it might choose a row number from its
+   * database). The id consists of the time and the command's position in the log, with a counter appended for further
+   * jobs of the same command.
    */
   private freeId(jobs: string): string {
     const { level, position, wallMs } = this.call;
@@ -310,7 +311,7 @@ class Branch {
     }
   }
 
-  /** Writes a key that the state has made. */
+  /** Writes a key generated by the state machine. */
   private write(name: string, value: Uint8Array): Failure | null {
     return this.changeTo(keyText(Buffer.from(name)), value);
   }
@@ -360,7 +361,7 @@ function holds(space: KeySpace, compare: Compare): boolean {
   }
 }
 
-/** `live`: the keys of the range. */
+/** `live` holds the keys in the range. */
 function holdsInRange(space: KeySpace, compare: RangeCompare, live: Victims): boolean {
   if (compare.target === 'value')
     return live.keys.every((key) => holds(space, { ...compare, key: keyBytes(key) }));
@@ -388,7 +389,7 @@ function numberIn(record: KvRecord, target: CompareNumber): number {
   }
 }
 
-/** `order` is below 0, 0 or above 0 if the stored value is lower, equal or higher. */
+/** `order` is negative, zero or positive if the stored value is lower, equal or higher. */
 function compares(order: number, comparison: Comparison): boolean {
   switch (comparison) {
     case '=':

@@ -1,7 +1,7 @@
 /**
- * Keys that are deleted together, in order, with their records. There may be a hundred thousand of them, so
- * they lie in a few long lists and an arena, not in one object each. Hash, size and leases are summed up on
- * the way, so that the deletion itself is fast (key-space.ts).
+ * The delete set: the keys of a bulk deletion, in order, with their records. There may be a hundred thousand of them,
+ * so they are stored in a few long arrays and an arena instead of one object each. The hash, the size and the number of
+ * leased keys are accumulated as keys are added, so that the deletion itself is fast (key-space.ts).
  */
 import { ByteArena, placeIn } from '../../bytes/bytes.js';
 import { Hash64 } from '../../bytes/content-hash.js';
@@ -15,7 +15,7 @@ export class Victims {
   bytes = 0;
   /** Number of keys that belong to a lease. */
   leased = 0;
-  /** False if the records took too much memory to keep all. The missing ones have to be looked up again. */
+  /** False if some records were dropped to save memory. These have to be looked up again. */
   isWhole = true;
   private readonly places: number[] = [];
   private readonly lengths: number[] = [];
@@ -26,7 +26,7 @@ export class Victims {
     return this.keys.length;
   }
 
-  /** Adds the next key in order. If `isKept` is false, its record is only counted. */
+  /** Adds the next key in order. If `isKept` is false, its record is counted but not retained. */
   add(key: string, record: KvRecord, isKept = true): void {
     this.keys.push(key);
     this.places.push(isKept ? this.arena.add(record) : NOT_KEPT);
@@ -36,18 +36,18 @@ export class Victims {
     this.count(record, 1);
   }
 
-  /** The record, without a copy; it may be a stub. Null if it was not kept, or if `i` is -1. */
+  /** Returns the record without copying it. It may be a stub. Returns null if it was not retained, or if `i` is -1. */
   recordAt(i: number): KvRecord | null {
     const place = this.places[i] ?? NOT_KEPT;
     return place === NOT_KEPT ? null : this.arena.view(place, this.lengths[i] as number);
   }
 
-  /** The modRevision of a key's record. Only if isWhole is true. */
+  /** The modRevision of a key's record. Valid only if `isWhole` is true. */
   revisionAt(i: number): number {
     return modRevisionOf(this.recordAt(i) as KvRecord);
   }
 
-  /** The index of the key; -1 if it is not among them. */
+  /** Returns the index of the key, or -1 if it is not in the set. */
   indexOf(key: string): number {
     const { keys } = this;
     if (keys.length === 0 || key < (keys[0] as string) || key > (keys.at(-1) as string)) return -1;
@@ -55,7 +55,7 @@ export class Victims {
     return keys[place] === key ? place : -1;
   }
 
-  /** The index of the first key that is not below `key`. */
+  /** Returns the index of the first key that is greater than or equal to `key` (lower bound). */
   placeOf(key: string): number {
     return placeIn(this.keys, key);
   }
@@ -103,7 +103,7 @@ export class Victims {
     return result;
   }
 
-  /** A copy without keys, which still has the sums of all. */
+  /** Returns a copy that has no keys but still has the totals of all of them. */
   private begin(): Victims {
     const result = new Victims(this.arena);
     result.isWhole = this.isWhole;
@@ -113,7 +113,7 @@ export class Victims {
     return result;
   }
 
-  /** Appends keys that the sums already include. */
+  /** Appends keys that the totals already include. */
   private copy(other: Victims, from: number, to: number): void {
     for (let i = from; i < to; i += 1) {
       this.keys.push(other.keys[i] as string);
@@ -124,7 +124,7 @@ export class Victims {
 
   private uncount(other: Victims, i: number): void {
     const record = other.recordAt(i);
-    // The sums are not used if a record was not kept.
+    // The totals are not used if a record was not retained.
     this.bytes -= record === null ? (other.lengths[i] as number) : sizeOf(record);
     if (record !== null) this.count(record, -1);
   }
@@ -138,7 +138,7 @@ export class Victims {
 
 const NOT_KEPT = -1;
 
-/** True if the key is among the deleted ones. */
+/** True if the key is in any of the delete sets. */
 export function areIn(deleted: readonly Victims[], key: string): boolean {
   return deleted.some((victims) => victims.indexOf(key) >= 0);
 }

@@ -1,6 +1,6 @@
 /**
- * What directory.ts needs of a disk. file-disk.ts implements it on the file system, memory-disk.ts in memory
- * for the simulator.
+ * The disk interface that directory.ts depends on. file-disk.ts implements it on the file system, memory-disk.ts in
+ * memory for the simulator.
  */
 import type { Incarnation } from '@kvd/paxos';
 import type { CompactableStore, OrderedStore } from '../../database/ordered-store.js';
@@ -12,17 +12,17 @@ export type StorePart = 'log' | 'state';
 /**
  * The parts of a data directory:
  *
- *     log                the database of the log, and its write-ahead file
+ *     log                the database of the log, and its write-ahead log (WAL) file
  *     state, values      the databases of the state (state-store.ts)
  *     acknowledged       the side file (side-file.ts)
- *     identity.json      whose directory it is (identity-file.ts)
+ *     identity.json      the replica that the directory belongs to (identity-file.ts)
  *     formatting         exists while the directory is being formatted
- *     state-condemned    why the next start must drop the state
- *     log-condemned      why the next start must set everything aside
- *     removed            says that the replica was removed from the cluster
- *     set-aside          parts that were damaged
- *     state-dropped      the state that was dropped last
- *     repairs            what was set aside or dropped, and when (repairs.ts)
+ *     state-condemned    why the next startup must drop the state
+ *     log-condemned      why the next startup must quarantine everything
+ *     removed            records that the replica was removed from the cluster
+ *     set-aside          the quarantine for damaged parts
+ *     state-dropped      the most recently dropped state
+ *     repairs            what was quarantined or dropped, and when (repairs.ts)
  */
 export type Part =
   | StorePart
@@ -47,17 +47,17 @@ export interface DirectoryDisk {
   /** Its name in messages. */
   readonly name: string;
   exists(part: Part): boolean;
-  /** Names of folders that no replica made. */
+  /** Names of subdirectories that no replica created. */
   strangers(): readonly string[];
   /** @throws StoreError damaged: it exists and cannot be read */
   readText(part: Part): string | null;
-  /** Writes the whole text or nothing, synced. */
+  /** Writes the text atomically, and syncs it. */
   writeText(part: Part, text: string): void;
   /** Synced. */
   remove(parts: readonly Part[]): void;
-  /** Moves state/ and values/ to state-dropped/, in place of an earlier one, if there is a state. */
+  /** If there is a state, moves state/ and values/ to state-dropped/, replacing any earlier one. */
   dropState(): void;
-  /** Moves `parts` into a new folder of set-aside/, with a copy of the identity, and returns its name. */
+  /** Quarantines `parts` in a new subdirectory of set-aside/, with a copy of the identity, and returns its name. */
   setAside(parts: readonly Part[], label: string, reason: string): string;
   /** @throws StoreError */
   openLog(createIfMissing: boolean): Promise<CompactableStore>;
@@ -69,16 +69,20 @@ export interface DirectoryDisk {
   openSide(): SideFile;
   aheadFile(): AheadFile;
   /**
-   * Verifies parts, for as long as it takes. Their databases must be closed. Afterwards that of a whole log has all
-   * that its write-ahead file has. @throws DirectoryError locked; StoreError
+   * Verifies parts, without a time limit. Their databases must be closed. If the log is intact, its WAL has been
+   * replayed into its database afterwards.
+   * @throws DirectoryError locked; StoreError
    */
   verify(parts: readonly StorePart[]): Promise<Verdict>;
-  /** To be called before anything is condemned. @throws StoreError away: nothing is known about the data */
+  /**
+   * Checks that the disk is responsive. Call it before marking anything as corrupt.
+   * @throws StoreError away: nothing is known about the data
+   */
   mustAnswer(): Promise<void>;
   newIncarnation(): Incarnation;
   /** The clock of the machine. */
   nowMs(): number;
-  /** Creates or removes a large file, whose room is given back when the disk is full. */
+  /** Creates or removes the reserve, a large ballast file whose space is released when the disk is full. */
   setReserve(held: boolean): void;
   hasReserve(): boolean;
 }

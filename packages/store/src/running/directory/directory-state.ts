@@ -1,4 +1,4 @@
-/** The state in a data directory: created, opened, or dropped if it cannot be used. */
+/** Creates or opens the state in a data directory, and drops it if it is unusable. */
 import type { OrderedStore } from '../../database/ordered-store.js';
 import { damaged } from '../../errors.js';
 import type { LoadedLog } from '../log/log-loader.js';
@@ -8,7 +8,7 @@ import type { DirectoryDisk } from './directory-disk.js';
 import { noteRepair } from './repairs.js';
 import { damageIn, noteIn, opening } from './stores.js';
 
-/** Begins the text in `state-condemned` after the state was dropped: state/ is then incomplete. */
+/** Prefix of the text in `state-condemned` once the state has been dropped: state/ is then incomplete. */
 const DROPPED = 'dropped: ';
 
 export interface StateParts {
@@ -17,7 +17,7 @@ export interface StateParts {
 }
 
 export async function createState(disk: DirectoryDisk): Promise<StateParts> {
-  // Values of an earlier state must not be taken for this one's.
+  // Values of an earlier state must not be mistaken for this one's.
   disk.remove(['values']);
   const store = await opening(disk, () => disk.openState(true));
   await writeAll(store, formatStateOps());
@@ -25,8 +25,8 @@ export async function createState(disk: DirectoryDisk): Promise<StateParts> {
 }
 
 /**
- * Opens the state. One that is missing, damaged or condemned is dropped; the log or another replica rebuilds
- * it. `damage` is what the verification found. Notes a dropped state in `setAside`.
+ * Opens the state. A state that is missing, damaged or marked as corrupt (condemned) is dropped, and then rebuilt from
+ * the log or from another replica. `damage` is what verification found. A dropped state is reported in `setAside`.
  */
 export async function openState(
   disk: DirectoryDisk,
@@ -50,8 +50,8 @@ export async function openState(
     throw damaged(`the state is damaged (${reason}), ${why}; ${remedy}`);
   }
   await disk.mustAnswer();
-  // The dropped state is kept until the next one is dropped, in case all replicas were wrong about
-  // theirs. After a crash in here, state/ is incomplete and must not replace the one that was kept.
+  // The dropped state is kept until the next one is dropped, in case all replicas wrongly dropped theirs. After a crash
+  // at this point, state/ is incomplete and must not replace the one that was kept.
   if (condemned?.startsWith(DROPPED)) {
     disk.remove(['state', 'values']);
   } else {

@@ -1,9 +1,9 @@
 /**
- * Opens a replica's data directory (ARCHITECTURE, "The log"). A new one is formatted, one of another replica
- * is refused, a used one is verified. A damaged one is set aside: renamed, never deleted and never repaired.
- * Only a state may be dropped, because its log or another replica can rebuild it.
+ * Opens a replica's data directory (ARCHITECTURE, "The log"). A new directory is formatted, another replica's is
+ * rejected, and a used one is verified. A damaged one is quarantined ("set aside"): renamed, but never deleted or
+ * repaired. Only a state may be dropped, because its log or another replica can rebuild it.
  *
- * The files in it are described at `Part` (directory-disk.ts).
+ * Its files are described at `Part` (directory-disk.ts).
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { foundingMembers, LEVEL, namesMembers } from '@kvd/protocol';
@@ -33,17 +33,17 @@ import { damageIn, noteIn, opening, withRoom } from './stores.js';
 export interface DirectoryRequest {
   readonly replicaId: ReplicaId;
   /**
-   * The founding members as `ID=HOST:PORT,…`, needed to format a directory. Empty: a new directory joins a cluster
-   * that others founded. A used one keeps its own list; a list that is given has to name its founders, or the
-   * members that it knows.
+   * The founding members as `ID=HOST:PORT,…`, needed to format a directory. If empty, a new directory joins an existing
+   * cluster. A used directory keeps its own list; if a list is given, it must match either its founders or the members
+   * that it has recorded.
    */
   readonly founding: string | null;
   readonly state?: KvStateOptions;
-  /** True for a witness, which never keeps a state. Default: as in the directory, else false. */
+  /** True for a witness, which never keeps a state. Default: as recorded in the directory, otherwise false. */
   readonly witness?: boolean;
-  /** Is room kept for a full disk? Default: true. */
+  /** Whether to keep a reserve file, whose space is released when the disk is full. Default: true. */
   readonly reserve?: boolean;
-  /** How to wait for a disk that does not answer. */
+  /** How to wait for an unresponsive disk. */
   readonly patience?: Patience;
 }
 
@@ -54,37 +54,42 @@ export interface OpenedDirectory {
   /** Empty if it is not known yet. */
   readonly clusterId: ClusterId;
   readonly foundingList: string;
-  /** False for good once a directory was set aside: the replica then takes no part in a founding. */
+  /**
+   * Permanently false once the directory has been quarantined: the replica then takes no part in founding a cluster.
+   */
   readonly mayFound: boolean;
-  /** True if the directory was formatted now. */
+  /** True if the directory was formatted at this startup. */
   readonly isNew: boolean;
-  /** For people: what was set aside or dropped at this start, and why. */
+  /** Human-readable messages: what was quarantined or dropped at this startup, and why. */
   readonly setAside: readonly string[];
-  /** What was set aside or dropped at this start and at earlier ones, the latest last. */
+  /** What was quarantined or dropped at this and earlier startups, oldest first. */
   readonly repairs: readonly Repair[];
-  /** Notes that the state was rebuilt while the replica ran. Returns all repairs. Synced. */
+  /** Records that the state was rebuilt while the replica was running. Returns all repairs. Synced. */
   noteRebuilt(reason: string): readonly Repair[];
-  /** Writes the cluster's id, synced. @throws DirectoryError foreign: the directory has another one */
+  /**
+   * Writes the cluster id. Synced.
+   * @throws DirectoryError foreign: the directory has a different cluster id
+   */
   setClusterId(clusterId: ClusterId): void;
-  /** Makes the next start drop the state, because a scrub failed or a majority contradicts it. Synced. */
+  /** Makes the next startup drop the state, because a scrub failed or a majority contradicts it. Synced. */
   condemnState(reason: string): void;
-  /** Makes the next start set everything aside, because the log forgot a promise (S5). Synced. */
+  /** Makes the next startup quarantine everything, because the log lost a promise (S5). Synced. */
   condemnLog(reason: string): void;
-  /** Makes the next start set everything aside and join another cluster. Synced. */
+  /** Makes the next startup quarantine everything and join another cluster. Synced. */
   leaveCluster(reason: string): void;
-  /** Notes that the replica was removed. From now on the directory is refused with `message`. Synced. */
+  /** Records that the replica was removed. From now on, opening the directory fails with `message`. Synced. */
   noteRemoved(message: string): void;
-  /** Takes the room of the reserve file (true), or gives it back (false). Throws if there is no room. */
+  /** Allocates the reserve file (true), or releases it (false). Throws if there is not enough disk space. */
   setReserve(held: boolean): void;
-  /** False while the disk is so full that the reserve was given back. */
+  /** False while the disk is so full that the reserve has been released. */
   hasReserve(): boolean;
   close(): Promise<void>;
 }
 
-/** The parts that a formatting makes before the identity file. */
+/** The parts that formatting creates before the identity file. */
 const FORMATTED = ['log', 'state', 'values', 'acknowledged'] as const;
 /**
- * The parts that are set aside. `identity.json` is only copied, because it says whose directory this is until
+ * The parts that are quarantined. `identity.json` is only copied, because it must identify the directory's owner until
  * a new one replaces it.
  */
 const DAMAGEABLE = [...FORMATTED, 'state-condemned', 'log-condemned'] as const;
@@ -112,11 +117,11 @@ export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest)
   return logDamage === null ? open(start, present, stateDamage) : formatAnew(start, 'log-damaged', logDamage);
 }
 
-/** What is known during one opening. */
+/** The state of one attempt to open a directory. */
 interface Start {
   readonly disk: DirectoryDisk;
   readonly request: DirectoryRequest;
-  /** The founding list in the directory, else the one that was requested. */
+  /** The founding list recorded in the directory, otherwise the requested one. */
   founding: string | null;
   witness: boolean | undefined;
   clusterId: ClusterId;
@@ -133,8 +138,8 @@ function isWitness({ witness }: Start): boolean {
 async function takeStock(start: Start): Promise<DirectoryIdentity | null> {
   const { disk } = start;
   if (disk.exists('formatting')) {
-    // The replica sent no promise before the formatting ended, so nothing is lost. If another process is
-    // formatting, it holds the lock.
+    // The replica sends no promise before formatting completes, so nothing is lost. If another process is formatting,
+    // it holds the lock.
     await refuseIfLocked(disk);
     disk.remove(FORMATTED);
     takeOver(start);
@@ -164,7 +169,7 @@ async function takeStock(start: Start): Promise<DirectoryIdentity | null> {
   return null;
 }
 
-/** Refuses folders that no replica made, if nothing shows that a replica was ever here. */
+/** Rejects a directory that has unknown subdirectories, unless something shows that a replica has used it. */
 function refuseStrangers(disk: DirectoryDisk): void {
   if (disk.exists('set-aside') || disk.exists('removed')) return;
   const strangers = disk.strangers();
@@ -175,7 +180,7 @@ function refuseStrangers(disk: DirectoryDisk): void {
   throw new DirectoryError('foreign', message);
 }
 
-/** After an interrupted formatting: uses the identity file, which is the old one or already the new one. */
+/** After interrupted formatting: adopts the identity file, which is either the old one or already the new one. */
 function takeOver(start: Start): void {
   try {
     const text = start.disk.readText('identity.json');
@@ -185,7 +190,10 @@ function takeOver(start: Start): void {
   }
 }
 
-/** Takes from the identity file what the request leaves open. @throws DirectoryError foreign, and others */
+/**
+ * Fills in from the identity file whatever the request does not specify.
+ * @throws DirectoryError foreign, and others
+ */
 function adopt(start: Start, identity: DirectoryIdentity): void {
   checkOwner(start.disk, start.request, identity);
   start.witness ??= identity.witness;
@@ -207,13 +215,13 @@ async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
   if (disk.exists('log')) await withRoom(disk, () => disk.verify(['log']));
 }
 
-/** A removed replica must not come back, not even with a directory that was formatted again. */
+/** A removed replica must not rejoin, even with a reformatted directory. */
 function refuseIfRemoved(disk: DirectoryDisk): void {
   const message = noteIn(disk, 'removed');
   if (message !== null) throw new DirectoryError('removed', message);
 }
 
-/** A directory of another replica or format is refused, not set aside. */
+/** A directory of another replica or format is rejected, not quarantined. */
 function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: DirectoryIdentity): void {
   if (identity.format < FORMAT_OF_LEVEL_0) {
     const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
@@ -236,7 +244,7 @@ function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: Di
   }
 }
 
-/** @throws DirectoryError the list that was given names neither the founders nor the members that are known */
+/** @throws DirectoryError the given list matches neither the founders nor the known members */
 function checkFounding({ disk, request }: Start, { founding }: DirectoryIdentity, log?: LoadedLog): void {
   if (!request.founding) return;
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
@@ -268,8 +276,8 @@ function checkKind(start: Start, identity: DirectoryIdentity): void {
 }
 
 /**
- * Formats the directory. `formatting` exists from before the first part until after `identity.json`, so an
- * interrupted formatting is noticed and starts over.
+ * Formats the directory. The `formatting` file exists from before the first part is created until after `identity.json`
+ * is written, so interrupted formatting is detected and starts over.
  */
 async function format(start: Start): Promise<OpenedDirectory> {
   const { disk, founding, clusterId } = start;
@@ -283,7 +291,7 @@ async function format(start: Start): Promise<OpenedDirectory> {
   const format = FORMAT_OF_LEVEL_0;
   const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
   disk.writeText('formatting', '');
-  // Removed, because the notes were about the old log and state.
+  // Remove these marker files, because they referred to the old log and state.
   disk.remove(['state-condemned', 'log-condemned']);
   const logStore = await opening(disk, () => disk.openLog(true));
   const loaded = freshLog({ replicaId, incarnation });
@@ -347,7 +355,7 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
     disk.writeText('identity.json', encodeIdentity(next));
     written = next;
   };
-  /** Synced before the log holds anything that a program of a lower level cannot read. */
+  /** Synced before the log holds anything that a release with a lower maximum cluster version cannot read. */
   const noteLevel = (level: number): number => {
     if (level > written.level) note({ format: FORMAT_VERSION, level });
     return written.level;
@@ -386,7 +394,7 @@ function assemble(start: Start, identity: DirectoryIdentity, parts: Parts, isNew
     condemnState: (reason) => disk.writeText('state-condemned', reason),
     condemnLog: (reason) => disk.writeText('log-condemned', reason),
     leaveCluster(reason) {
-      // First, because a directory that is set aside keeps its cluster.
+      // Clear the cluster id first, because a quarantined directory keeps it.
       note({ clusterId: NO_CLUSTER });
       disk.writeText('log-condemned', reason);
     },

@@ -1,4 +1,4 @@
-/** A data directory in the file system. All files and folders are synced before anything relies on them. */
+/** A data directory in the file system. All files and directories are synced before anything relies on them. */
 import type { ReplicaId } from '@kvd/paxos';
 import { randomBytes } from 'node:crypto';
 import {
@@ -30,31 +30,31 @@ import type { DirectoryDisk, Part, StorePart, Verdict } from './directory-disk.j
 import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
 
 const MIB = 1024 * 1024;
-/** The rights of a folder with data, and of its parents. */
+/** Permissions of a directory that holds data, and of its parents. */
 const PRIVATE = 0o700;
 const USUAL = 0o777;
-/** Room for LevelDB to open on a full disk: it first writes its write-ahead files out as tables. */
+/** Space for LevelDB to open on a full disk: it first writes its WAL files out as tables. */
 const RESERVE_BYTES = 80 * MIB;
 const RESERVE = 'reserve';
 /** Files of a LevelDB that hold data. */
 const LEVEL_DATA = /\.(ldb|sst|log)$|^MANIFEST-/;
 
 /**
- * The most outdated values of a state. Their keys are kept on disk and in memory. They are removed together,
- * because each removal makes a table that overlaps others.
+ * Maximum number of obsolete values in a state. Their keys are kept on disk and in memory. They are deleted in bulk,
+ * because each deletion creates a table that overlaps others.
  */
 const OUTDATED_MAX = 4096;
 const DEAD_BYTES_MAX = 64 * MIB;
 
-/** Folders that a replica or a file system makes. */
+/** Subdirectories that a replica or a file system creates. */
 const FOLDERS = new Set(['kept-log', 'set-aside', 'state-dropped', 'lost+found']);
 const STORES = new Set(['log', 'state', 'values']);
 
 const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'createIfMissing'>> = {
-  // Entries are written once and read only by replicas that catch up, so compression would not pay. The write
-  // buffer holds what arrives while the state is compacted, because all databases of a process share one
-  // thread of LevelDB. Tables are only moved down the levels, each move with a sync, so few large ones are
-  // best.
+  // Entries are written once and read only by replicas that are catching up, so compression would not pay off. The
+  // write buffer absorbs the writes that arrive while the state is being compacted, because all databases of a process
+  // share one LevelDB background thread. Tables are only moved down the levels, with a sync for each move, so a few
+  // large ones are best.
   log: { writeBufferBytes: 32 * MIB, cacheBytes: 4 * MIB, compression: false, tableBytes: 8 * MIB },
   // A larger write buffer means fewer compactions. At 100,000 keys of 100 B it saves a sixth of the cost of a
   // put.
@@ -64,17 +64,17 @@ const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'creat
 };
 
 /**
- * Write buffers of the state, by replica. All replicas write the same data. With equal buffers all would
- * compact at the same time, and no majority would be fast.
+ * Write buffer sizes of the state, staggered by replica. All replicas write the same data, so with equal buffers they
+ * would all compact at the same time, and no majority would be fast.
  */
 const STATE_WRITE_BUFFER_BYTES = [32 * MIB, 26 * MIB, 39 * MIB, 29 * MIB, 35 * MIB] as const;
 
-/** Time between two looks at a disk that is away. */
+/** Retry interval for an unreachable disk. */
 const AWAY_MS = 5_000;
 
 /**
- * Opens the data directory of a replica, or formats a new one. Waits for a disk that does not answer. Only one process
- * may have it open. `close` closes it; so does closing both its log and its state.
+ * Opens the data directory of a replica, or formats a new one. Waits for an unresponsive disk. Only one process may
+ * have it open. `close` closes it; so does closing both its log and its state.
  * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
  * @throws StoreError the disk failed
  */
@@ -109,7 +109,7 @@ export class FileDisk implements DirectoryDisk {
     readonly patience: Patience = {},
   ) {}
 
-  /** A part that cannot be looked at also counts as existing. */
+  /** A part for which stat fails also counts as existing. */
   exists(part: Part): boolean {
     try {
       return statSync(this.path(part), { throwIfNoEntry: false }) !== undefined;
@@ -118,7 +118,7 @@ export class FileDisk implements DirectoryDisk {
     }
   }
 
-  /** Includes a log or a state without a LevelDB. Ignores files: people may keep notes there. */
+  /** Includes a log or state directory that holds no LevelDB. Ignores files, because operators may keep notes there. */
   strangers(): readonly string[] {
     return readdirSync(this.name, { withFileTypes: true })
       .filter((entry) => entry.isDirectory() && !entry.name.startsWith('.') && !FOLDERS.has(entry.name))
@@ -150,13 +150,13 @@ export class FileDisk implements DirectoryDisk {
   dropState(): void {
     const state = this.path('state');
     const dropped = this.path('state-dropped');
-    // An attempt to open a missing state leaves a folder without data.
+    // An attempt to open a missing state leaves behind a directory without data.
     const isThere = existsSync(state) && readdirSync(state).some((name) => LEVEL_DATA.test(name));
     if (isThere) {
       rmSync(dropped, { recursive: true, force: true });
       renameSync(state, dropped);
     }
-    // A crash between the two moves has left values/ behind: it is moved now.
+    // A crash between the two moves may have left values/ behind, so it is moved in either case.
     const values = join(dropped, 'values');
     if (existsSync(dropped) && this.exists('values') && !existsSync(values)) {
       renameSync(this.path('values'), values);
@@ -227,7 +227,7 @@ export class FileDisk implements DirectoryDisk {
   setReserve(held: boolean): void {
     const path = join(this.name, RESERVE);
     if (!held) return rmSync(path, { force: true });
-    // A shorter file was made by an earlier version, or interrupted.
+    // A shorter file was created by an earlier version, or its creation was interrupted.
     const { size } = statSync(path, { throwIfNoEntry: false }) ?? { size: 0 };
     if (size < RESERVE_BYTES) fillFile(path, RESERVE_BYTES);
   }
@@ -236,7 +236,7 @@ export class FileDisk implements DirectoryDisk {
     return existsSync(join(this.name, RESERVE));
   }
 
-  /** Copies the identity file. One that cannot be read is linked instead, where the file system has links. */
+  /** Copies the identity file. An unreadable one is hard-linked instead, if the file system supports links. */
   private copyIdentity(target: string): void {
     try {
       const identity = this.readText('identity.json');
@@ -246,7 +246,7 @@ export class FileDisk implements DirectoryDisk {
       try {
         linkSync(this.path('identity.json'), target);
       } catch {
-        // Without links, an identity file that nobody can read is not kept.
+        // Without hard links, an unreadable identity file is not kept.
       }
     }
   }
@@ -291,8 +291,8 @@ export function levelOptions(part: StorePart | 'values', replicaId: ReplicaId = 
 }
 
 /**
- * True for a folder that somebody made for this replica and left open to all users. A folder that all may
- * write to, as /tmp, is for others, too.
+ * True for an empty directory that was created for this replica and left accessible to all users. A world-writable
+ * directory, such as /tmp, is shared with others and does not count.
  */
 function isEmptyAndOurs(path: string): boolean {
   const found = statSync(path, { throwIfNoEntry: false });
@@ -305,19 +305,18 @@ function closeToOthers(path: string): void {
   try {
     chmodSync(path, PRIVATE);
   } catch {
-    // Some file systems have the same rights for all their folders.
+    // Some file systems have the same permissions for all directories.
   }
 }
 
 /**
- * Creates a folder that only its owner can read, and its parents with the usual rights. Syncs each into its
- * parent.
+ * Creates a directory that only its owner can read, and its parents with default permissions. Syncs the parent of each.
  */
 export function makeDirectory(path: string, mode = PRIVATE): void {
   if (existsSync(path)) return;
   makeDirectory(dirname(path), USUAL);
   try {
-    // Not recursive: Node.js 20 would try for ever where a parent allows no folders (procfs).
+    // Not recursive: Node.js 20 would retry forever if a parent allows no subdirectories (procfs).
     mkdirSync(path, { mode });
   } catch (error) {
     if (!isFileError(error) || !('code' in error) || error.code !== 'EEXIST') throw error;
@@ -325,10 +324,10 @@ export function makeDirectory(path: string, mode = PRIVATE): void {
   syncDirectory(dirname(path));
 }
 
-/** Fills a file, or leaves none behind. */
+/** Fills a file to the given size, or removes it on failure. */
 function fillFile(path: string, bytes: number): void {
   const fd = openSync(path, 'w');
-  // Random bytes, because a file system that compresses would give zeros no room.
+  // Random bytes, because zeros would take no space on a compressing file system.
   const noise = randomBytes(MIB);
   try {
     for (let written = 0; written < bytes; written += noise.length) writeSync(fd, noise);

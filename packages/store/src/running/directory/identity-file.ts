@@ -1,18 +1,16 @@
 /**
- * The identity of a data directory: a small JSON file, written last when the directory is formatted. It has a
- * checksum, so that a flipped bit is not taken for another replica.
+ * The identity of a data directory: a small JSON file, written last when the directory is formatted. It has a checksum,
+ * so that a flipped bit is not mistaken for another replica's identity.
  *
- * Formats before 6 were never released, and are refused. But release 0.1.0 relabelled such directories as
- * format 6 without writing their content again. So a directory of format 6 may be an **older directory**,
- * with
+ * Formats before 6 were never released, and are rejected. But release 0.1.0 relabeled such directories as format 6
+ * without rewriting their content. So a directory of format 6 may be an **older directory**, with
  *
- * - versions of the past that are not in spans (version-spans.ts)
- * - values among the records of the state (state-store.ts), or no database of values (file-disk.ts)
- * - batches, a head of the state and a head of the log that lack their last fields (wire/batch.ts in
- *   replica, state-records.ts, log-records.ts). New directories, too, begin with a head of the state that
- *   names no leader.
+ * - historical versions that are not in spans (version-spans.ts)
+ * - values among the records of the state (state-store.ts), or no values database (file-disk.ts)
+ * - batches, a state head and a log head that lack their last fields (wire/batch.ts in replica, state-records.ts,
+ *   log-records.ts). New directories also start with a state head that has no leader.
  *
- * Code that reads these must stay.
+ * The code that reads these must stay.
  */
 import type { ClusterId, Identity } from '@kvd/paxos';
 import { crc32 } from 'node:zlib';
@@ -20,7 +18,7 @@ import { damaged } from '../../errors.js';
 
 export const FORMAT_VERSION = 7;
 /**
- * The format while the cluster is at level 0: release 0.1.0 can open it. A higher level makes it
+ * The format while the cluster version is 0, which release 0.1.0 can open. A higher cluster version changes it to
  * FORMAT_VERSION.
  */
 export const FORMAT_OF_LEVEL_0 = 6;
@@ -34,11 +32,11 @@ export interface DirectoryIdentity extends Identity {
    * existing cluster.
    */
   readonly founding: string;
-  /** False once a directory was set aside, and for a replica that joined. */
+  /** False once the directory has been quarantined, and for a replica that joined an existing cluster. */
   readonly mayFound: boolean;
   /** True if the replica keeps no state. Only written if it is true. */
   readonly witness: boolean;
-  /** The level that a program must know to open the log (PROTOCOL, "Levels"). Only written above 0. */
+  /** The cluster version that a release must support to open the log (PROTOCOL, "Levels"). Only written if above 0. */
   readonly level: number;
 }
 
@@ -55,7 +53,7 @@ const FIELDS: Readonly<Record<Field, string>> = {
   witness: 'boolean',
   level: 'number',
 };
-/** Values that are not written, so that older releases find the file as they know it. */
+/** Default values, which are omitted so that older releases find the file in the form that they expect. */
 const DEFAULTS: Readonly<Record<string, unknown>> = { witness: false, level: 0 };
 
 export function encodeIdentity(identity: DirectoryIdentity): string {
@@ -84,7 +82,7 @@ function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, 
   return (Object.keys(FIELDS) as Field[]).map((name) => [name, identity[name]]);
 }
 
-/** The checksum of all fields in order. Later formats keep this rule, so that damage can be told. */
+/** The checksum of all fields in order. Later formats must keep this rule, so that corruption can be detected. */
 function checkOf(said: object): string {
   return crc32(JSON.stringify(said)).toString(16).padStart(8, '0');
 }

@@ -1,6 +1,6 @@
 /**
- * A data directory in memory, for the simulator and for tests. MemoryDisk is the hardware: it survives
- * crashes, and tests can damage it. openMemoryDirectory starts a process on it, with the code that opens real
+ * An in-memory data directory, for the simulator and for tests. MemoryDisk models the hardware: it survives crashes,
+ * and tests can corrupt it. openMemoryDirectory starts a simulated process on it, using the same code that opens real
  * directories.
  */
 import type { Identity, Incarnation } from '@kvd/paxos';
@@ -25,17 +25,17 @@ import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './direc
 /** The values of the state have a database of their own (state-store.ts). */
 export type Database = StorePart | 'values';
 
-/** Few, so that simulations see many rounds. */
+/** Kept small, so that simulations exercise many WAL checkpoints. */
 const AHEAD_SECTORS = 16;
 
 /** A disk with one data directory. Tests damage it through its public fields. */
 export class MemoryDisk {
-  /** `ahead` is the write-ahead file, with a record for each sector. */
+  /** `ahead` is the WAL file, with one record per sector. */
   readonly stores = new Map<Database | 'ahead', MemoryContent>();
   readonly texts = new Map<Part, string>();
   /** The side file; null if there is none. */
   side: Buffer | null = null;
-  /** What was set aside, and why. */
+  /** What was quarantined, and why. */
   readonly aside: { readonly label: string; readonly reason: string }[] = [];
   private process: MemoryProcess | null = null;
 
@@ -47,7 +47,7 @@ export class MemoryDisk {
     return this.stores.get('ahead');
   }
 
-  /** The state without the values that are stored apart. */
+  /** The state without the values that are stored separately. */
   get state(): MemoryContent | undefined {
     return this.stores.get('state');
   }
@@ -78,22 +78,22 @@ export class MemoryDisk {
   }
 }
 
-/** The time that a process on a MemoryDisk has, and what happens to the checks of its directory. */
+/** Timers for a process on a MemoryDisk, and fault injection for the verification of its directory. */
 export interface MemoryProcessPorts {
   after(ms: number, task: () => void): void;
-  /** Does something end this check early that has nothing to do with the disk? */
+  /** True if this check is to be terminated early, for a reason unrelated to the disk. */
   isCutShort(): boolean;
 }
 
-/** A check on a MemoryDisk may be silent for this long, at first. */
+/** Initial inactivity timeout for a check on a MemoryDisk. */
 const SILENT_MS_MAX = 100;
-/** Where there is no time, a disk answers at once. */
+/** Ports without timers: the disk responds immediately. */
 const TIMELESS: MemoryProcessPorts = { after: () => undefined, isCutShort: () => false };
 
 /**
- * Opens the disk as a start of a process does. After a crash() of the disk, open it again. `newIncarnation`
- * is called when the disk is formatted.
- * @throws DirectoryError, StoreError as openDirectory
+ * Opens the disk as a process does at startup. After a crash() of the disk, open it again. `newIncarnation` is called
+ * when the disk is formatted.
+ * @throws DirectoryError, StoreError as for openDirectory
  */
 export async function openMemoryDirectory(
   disk: MemoryDisk,
@@ -158,9 +158,9 @@ function isDatabase(part: Part): part is Database {
 class MemoryProcess implements DirectoryDisk {
   readonly name = 'the memory disk';
   private readonly opened: MemoryStore[] = [];
-  /** How many reads the disk has answered. */
+  /** Number of operations that the disk has completed. */
   private answers = 0;
-  /** What a crash leaves of the write to the write-ahead file that is under way. */
+  /** The torn write that a crash would leave of the WAL write in flight. */
   private torn: readonly StoreOp[] = [];
 
   constructor(
@@ -196,7 +196,7 @@ class MemoryProcess implements DirectoryDisk {
 
   remove(parts: readonly Part[]): void {
     for (const part of parts) {
-      // The write-ahead file lies in the folder of the log.
+      // The WAL file is in the log's directory.
       if (part === 'log') this.disk.stores.delete('ahead');
       if (isDatabase(part)) this.disk.stores.delete(part);
       else if (part === 'acknowledged') this.disk.side = null;
@@ -222,7 +222,7 @@ class MemoryProcess implements DirectoryDisk {
     return StateStore.open({
       mayCreate,
       paced: false,
-      // A small limit, so that simulations see outdated values being deleted.
+      // A small limit, so that simulations exercise the deletion of obsolete values.
       outdatedMax: 8,
       deadBytesMax: 0,
       hasValues: () => this.disk.stores.has('values'),
@@ -273,7 +273,7 @@ class MemoryProcess implements DirectoryDisk {
         this.disk.stores.set('ahead', content);
       },
       write: (sectors, position, done) => {
-        // A crash leaves every sector but the first, and of that one the envelope.
+        // A crash leaves every sector intact except the first, of which only the envelope survives.
         this.torn = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
         open ??= this.database('ahead', false);
         open.batch(sectorOps(sectors, position), (error) => {
@@ -310,7 +310,7 @@ class MemoryProcess implements DirectoryDisk {
     return true;
   }
 
-  /** A check as in a process of its own, which is ended when the disk is silent. */
+  /** Simulates a check in a child process, which is killed if the disk stops responding. */
   private check(parts: readonly StorePart[], silentMsMax: number): Promise<Check> {
     const reports: Report[] = [];
     if (this.ports.isCutShort()) return Promise.resolve({ reports, wasSilent: false, how: 'it was killed' });

@@ -1,6 +1,6 @@
 /**
- * The notes on what was set aside or rebuilt, and when. They stay in the file `repairs` of the data directory, for a
- * disk that damaged something may do so again.
+ * The repair history: what was quarantined or rebuilt, and when. It is kept in the data directory's `repairs` file,
+ * because a disk that has corrupted data may do so again.
  */
 import { StoreError } from '../../errors.js';
 import type { DirectoryDisk } from './directory-disk.js';
@@ -8,15 +8,18 @@ import type { DirectoryDisk } from './directory-disk.js';
 export interface Repair {
   /** By the clock of the machine. */
   readonly atMs: number;
-  /** `log`: everything was set aside, and the replica went on like one that lost its disk. `state`: it was rebuilt. */
+  /**
+   * `log`: everything was quarantined, and the replica continued as if it had lost its disk. `state`: the state was
+   * rebuilt.
+   */
   readonly part: 'log' | 'state';
   readonly reason: string;
 }
 
-/** The latest ones are kept. */
+/** Only the most recent repairs are kept. */
 const REPAIRS_MAX = 20;
 
-/** The oldest comes first. Notes that cannot be read are left out. */
+/** Oldest first. Unreadable entries are left out. */
 export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
   try {
     const text = disk.readText('repairs') ?? '[]';
@@ -28,7 +31,10 @@ export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
   }
 }
 
-/** Returns all notes. A start calls it before the repair: if it is interrupted there, it repeats it, and it is noted once. */
+/**
+ * Records a repair and returns all of them. Startup calls this before the repair; if it is interrupted and repeats the
+ * repair, that is recorded only once.
+ */
 export function noteRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
   const before = repairsIn(disk);
   const last = before.at(-1);

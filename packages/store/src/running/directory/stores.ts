@@ -1,4 +1,4 @@
-/** Opens the databases of a data directory, and tells damage from other failures. */
+/** Opens the databases of a data directory, and distinguishes corruption from other failures. */
 import { DirectoryError, StoreError } from '../../errors.js';
 import type { DirectoryDisk } from './directory-disk.js';
 
@@ -14,13 +14,16 @@ export async function opening<T>(disk: DirectoryDisk, open: () => Promise<T>): P
   }
 }
 
-/** The reason of an error that is damage. @throws any other error */
+/**
+ * Returns the message of a `damaged` error.
+ * @throws any other error
+ */
 export function damageIn(error: unknown): string {
   if (error instanceof StoreError && error.kind === 'damaged') return error.message;
   throw error;
 }
 
-/** Runs `task`. If the disk is full, gives the reserve back and tries again. */
+/** Runs `task`. If the disk is full, releases the reserve file and retries. */
 export async function withRoom<T>(disk: DirectoryDisk, task: () => Promise<T>): Promise<T> {
   try {
     return await task();
@@ -31,7 +34,7 @@ export async function withRoom<T>(disk: DirectoryDisk, task: () => Promise<T>): 
   }
 }
 
-/** The text of a note for this start. A note that cannot be read still counts. */
+/** The text of a marker file left for this startup. An unreadable file still counts as present. */
 export function noteIn(
   disk: DirectoryDisk,
   part: 'removed' | 'log-condemned' | 'state-condemned',

@@ -1,7 +1,7 @@
 /**
- * Finds the revisions that changed the keys of a range without reading what others did: from the present
- * records, and from the earlier versions, which lie sorted by key (version-spans.ts). Each version names the
- * revision that made it and the one that superseded it.
+ * Finds the revisions that changed the keys in a range without scanning unrelated revisions. It uses the current
+ * records and the earlier versions, which are stored sorted by key (version-spans.ts). Each version holds the revision
+ * that created it and the one that superseded it.
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
 import { nextPairs, type Steps } from '../../steps.js';
@@ -10,18 +10,18 @@ import { isIn, PLAIN_SCAN, textRangeOf } from '../state/key-range.js';
 import { opened, revisionOfVersion, supersededBy } from './history-records.js';
 import { scanState } from './scan.js';
 
-/** With more versions than this, reading what all revisions did is about as fast. */
+/** With more versions than this, scanning all revisions is about as fast. */
 const VERSIONS_MAX = 4096;
 const DISK_PAGE = 512;
 
 export interface Changes {
-  /** The newest first. */
+  /** Newest first. */
   readonly revisions: readonly Revision[];
-  /** There may be more before this revision. 0: these are all that are kept. */
+  /** There may be more changes before this revision. 0 means that the list covers the whole retained history. */
   readonly since: Revision;
 }
 
-/** Finds changes before a revision. Null: the range has too many keys or versions. */
+/** Finds the changes before a revision. Returns null if the range has too many keys or versions. */
 export function* changesOf(
   model: StateModel,
   asked: Pick<ScanRequest, 'from' | 'to'>,
@@ -57,7 +57,7 @@ export function* changesOf(
       for (const [logical, body] of pairs.map(opened))
         found.add(revisionOfVersion(logical)).add(supersededBy(body));
       count += pairs.length;
-      // The versions of one key come newest first.
+      // The versions of a single key are read newest first.
       if (count >= VERSIONS_MAX) return isOneKey ? foundSince(revisionOfVersion(last[0])) : null;
     }
   } finally {

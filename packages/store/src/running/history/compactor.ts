@@ -1,10 +1,11 @@
 /**
- * Removes history from the disk, page by page: everything that a read at or above the compact revisions cannot
- * need. It goes through the revisions and removes the versions that each one superseded, and then the record
- * of the revision itself. A record that also describes a later revision stays whole.
+ * History compaction. Removes from disk, page by page, everything that no read at or above the compact revisions can
+ * need. For each revision in turn, it removes the versions that the revision superseded, and then the revision's own
+ * record. A record that also describes a later revision is left intact.
  *
- * The keys of programs are compacted further than others (programs.ts in protocol). Where only their events go, the rest
- * of a record is written again. Each event keeps its place in its revision, since a reader may go on from there.
+ * The system keyspace is compacted further than other keys (programs.ts in protocol). When only the events of system
+ * keys are removed from a record, the rest of it is rewritten. Each event keeps its index within its revision, because
+ * a reader may resume from there.
  */
 import { type HistoryPosition, isOfPrograms, type Revision } from '@kvd/protocol';
 import { keyBytes } from '../../bytes/bytes.js';
@@ -25,34 +26,35 @@ import {
   type StoredEvent,
 } from './history-records.js';
 
-/** Limits of a page: records of revisions that are read, and operations after which it ends. */
+/** The limits of a page: the number of revision records read, and the number of operations after which it ends. */
 const PAGE_READS = 32;
 const PAGE_RECORDS = 256;
 
 interface CompactedPage {
   /** Empty if there is nothing to remove here. */
   readonly ops: StoreOp[];
-  /** How far the history on the disk is compacted then. */
+  /** How far the on-disk history is compacted after this page. */
   readonly head: Pick<StateHead, 'kept' | 'programsFrom'>;
-  /** False: there may be more to remove. */
+  /** False if there may be more to remove. */
   readonly isLast: boolean;
 }
 
-/** What a round removes: events of some keys, up to a revision. */
+/** What a compaction pass removes: the events of certain keys, up to a revision. */
 interface Round {
   readonly from: HistoryPosition;
   readonly through: Revision;
   readonly isGone: (key: string) => boolean;
 }
 
-/** The keys of programs are compacted up to this revision. */
+/** The revision through which the system keyspace is compacted. */
 export const programsThrough = (
   head: Pick<StateHead, 'compactRevision' | 'programsCompactRevision'>,
 ): Revision => Math.max(head.compactRevision, head.programsCompactRevision);
 
 /**
- * Makes the next page. With `ofPrograms`, only of their keys: to be done when there is nothing else to remove.
- * `flush`: the number of the write. @throws StoreError damaged
+ * Builds the next page of removals. With `ofPrograms`, it covers only system keys; use that when there is nothing else
+ * to remove. `flush` is the sequence number of the write.
+ * @throws StoreError damaged
  */
 export function* compactPage(
   { store, spans, onDisk, compactedRevision }: StateModel,
@@ -74,7 +76,7 @@ export function* compactPage(
     lt: stateKey(generation, revisionKey(through + 1)),
   });
   const ops: StoreOp[] = [];
-  /** Deletions of values that are stored apart. */
+  /** Deletions of separately stored values. */
   const values: StoreOp[] = [];
   const hash = kept.hash.clone();
   let { compactedThrough, records } = kept;
@@ -126,7 +128,7 @@ export function* compactPage(
   };
 }
 
-/** What is left of a part: a part for each row of events that stay. */
+/** Returns what remains of a part: one part for each contiguous run of surviving events. */
 function without(part: RevisionPart, isGone: (key: string) => boolean): RevisionPart[] {
   const rows: { readonly index: number; readonly events: StoredEvent[] }[] = [];
   for (const [i, event] of part.events.entries()) {

@@ -1,6 +1,6 @@
 /**
- * The history that is not on disk yet: earlier versions of keys, and what revisions did. It has two layers,
- * which are frozen and flushed together with those of write-back.ts.
+ * The write buffer for history that is not yet on disk: earlier versions of keys, and the events of revisions. It has
+ * two layers, which are frozen and flushed together with those of write-back.ts.
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { ByteArena } from '../../bytes/bytes.js';
@@ -20,7 +20,7 @@ import {
 import { RevisionLog } from './revision-log.js';
 import type { VersionSpans } from './version-spans.js';
 
-/** Keys that one revision deleted together. */
+/** The keys of one bulk deletion. */
 interface Deletion {
   readonly victims: Victims;
   readonly superseded: Revision;
@@ -32,8 +32,8 @@ function versionIn({ victims, superseded }: Deletion, i: number): Version {
 }
 
 /**
- * Versions lie in lists and an arena, not in one object each, because all of them live until the next flush.
- * The index by key is made only when a read of the past needs it.
+ * Versions are stored in arrays and an arena instead of one object each, because they all live until the next flush.
+ * The index by key is built only when a historical read needs it.
  */
 export class HistoryLayer {
   readonly revisions = new RevisionLog();
@@ -118,17 +118,17 @@ export class HistoryBuffer {
     return Math.max(active.versionCount, active.revisions.count) + (frozen?.revisions.count ?? 0);
   }
 
-  /** The version of the key that this revision made, if it is in memory. */
+  /** Returns the version of the key that this revision created, if it is in memory. */
   versionOf(key: string, revision: Revision): Version | undefined {
     return this.find(key, (version) => version.revision === revision);
   }
 
-  /** The earlier version that the key had after this revision, if it is in memory. */
+  /** Returns the earlier version that the key had as of this revision, if it is in memory. */
   versionAt(key: string, revision: Revision): Version | undefined {
     return this.find(key, (version) => wasValid(version, revision));
   }
 
-  /** All versions in memory that were valid after this revision, of keys for which `isWanted` is true. */
+  /** Yields all in-memory versions that were current as of this revision, for the keys that `isWanted` accepts. */
   *versionsAt(
     revision: Revision,
     isWanted: (key: string) => boolean,
@@ -138,14 +138,14 @@ export class HistoryBuffer {
         if (isWanted(key) && wasValid(version, revision)) yield [key, owned(version)];
   }
 
-  /** What revisions from `revision` on did, if it is in memory. The first record may begin earlier. */
+  /** Returns the in-memory revision records from `revision` onward. The first record may begin earlier. */
   revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
     return this.records()
       .filter(({ through }) => through >= revision)
       .map((record) => record.snapshot());
   }
 
-  /** What was done before this event, if it is in memory, the newest first. */
+  /** Returns the in-memory revision records before this event, newest first. */
   revisionsBefore({ revision, index }: HistoryPosition): (() => readonly RevisionPart[])[] {
     const end = revisionKey(revision, index);
     return this.records()
@@ -154,7 +154,7 @@ export class HistoryBuffer {
       .reverse();
   }
 
-  /** The revisions that made and superseded the versions in memory, of keys for which `isWanted` is true. */
+  /** Yields the revisions that created and superseded the in-memory versions, for the keys that `isWanted` accepts. */
   *changesOf(isWanted: (key: string) => boolean): Generator<Revision> {
     for (const layer of this.layers())
       for (const [key, { revision, superseded }] of layer.versions())
@@ -175,7 +175,7 @@ export class HistoryBuffer {
     this.frozen = null;
   }
 
-  /** The oldest first. */
+  /** Oldest first. */
   private records(): LoggedRecord[] {
     return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records];
   }
@@ -200,7 +200,7 @@ function wasValid(version: Version, revision: Revision): boolean {
   return version.revision <= revision && revision < version.superseded;
 }
 
-/** Makes the records of a layer one by one, on logical keys, and counts what they add to the disk. */
+/** Generates a layer's records one at a time, under logical keys, and counts what they add to the disk. */
 export class HistoryRecords {
   count = 0;
   readonly hash = new Hash64();
@@ -208,12 +208,12 @@ export class HistoryRecords {
   constructor(
     private readonly layer: HistoryLayer,
     private readonly flush: number,
-    /** The revision that is on disk. */
+    /** The latest revision on disk. */
     private readonly flushed: Revision,
     private readonly spans: VersionSpans,
   ) {}
 
-  /** May be called once. */
+  /** May be called only once. */
   *make(): Generator<StoreOp> {
     const { layer, flush, flushed, spans } = this;
     for (const [key, version] of layer.versions()) {

@@ -1,4 +1,7 @@
-/** What pages of the history share, in both directions: the events of a range that were taken, with what the keys held. */
+/**
+ * Builds pages of history. The base class, shared by forward and backward reads, collects the events in a key range
+ * together with the keys' values. The backward reader follows it.
+ */
 import {
   type Entry,
   eventBytes,
@@ -22,27 +25,30 @@ import { type Changes, changesOf } from './changes-of-range.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
 import { readPartsBefore } from './revision-parts.js';
 
-/** The most versions that are looked up on disk for one page, all in one turn of about 20 ms. */
+/** The maximum number of disk lookups of versions for one page. They all run in one event loop turn of about 20 ms. */
 const LOOKUPS_MAX = 8192;
 
-/** How many events are read one by one before the keys of the range are asked instead. */
+/** The number of events scanned sequentially before switching to a lookup by the keys in the range. */
 export const NEAR_EVENTS = 4096;
-/** The most events that a page reads if the range has too many keys to ask. That takes about 0.1 s, over many turns. */
+/**
+ * The maximum number of events that a page scans if the range has too many keys to look up. That takes about 0.1 s,
+ * spread over many event loop turns.
+ */
 export const FAR_EVENTS = 16 * NEAR_EVENTS;
 
 interface LinesQuery {
   readonly from: Uint8Array;
   readonly to: Uint8Array;
-  /** Highest number of revisions. 0: as many as fit a page. */
+  /** The maximum number of revisions. 0 means as many as fit in a page. */
   readonly limit: number;
-  /** Adds to each event what the key held before. */
+  /** Include the key's previous value in each event. */
   readonly previous: boolean;
 }
 
 export class HistoryLines {
   protected readonly revisions: RevisionEvents[] = [];
   protected readonly range: TextRange;
-  /** That of the state when the page was begun. */
+  /** The state's revision when the page was started. */
   protected readonly revision: Revision;
   protected isFull = false;
   private bytes = 0;
@@ -71,15 +77,15 @@ export class HistoryLines {
     };
   }
 
-  /** True if no event of this revision may be taken. */
+  /** True if the revision limit rules out any event of this revision. */
   protected isOverLimit(revision: Revision): boolean {
     const { limit } = this.query;
     return limit > 0 && this.revisions.length >= limit && this.revisions.at(-1)?.revision !== revision;
   }
 
   /**
-   * Takes an event if its key is wanted. Returns false if the page is full. @throws StoreError damaged: a
-   * version is missing, or was compacted meanwhile
+   * Adds an event if its key is in the range. Returns false if the page is full.
+   * @throws StoreError damaged: a version is missing, or was compacted in the meantime
    */
   protected takeEvent(part: RevisionPart, stored: StoredEvent): boolean {
     if (!isIn(stored.key, this.range)) return true;
@@ -106,7 +112,9 @@ export class HistoryLines {
     return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
   }
 
-  /** The entry that the key got in this revision, and which revision replaced it, if that is known. */
+  /**
+   * Returns the entry that this revision wrote for the key. `superseded` is the revision that replaced it, if known.
+   */
   private entry(key: string, revision: Revision, superseded: Revision | null): Entry {
     const present = this.model.space.lookup(key);
     if (present !== null && modRevisionOf(present) === revision) return entryOf(keyBytes(key), present);
@@ -130,18 +138,18 @@ export function missing(revision: Revision): Error {
   return damaged(`the history of revision ${revision} is missing`);
 }
 
-// Reads what revisions did to a range of keys, the newest first.
+// Reads the history of a key range backward, newest first.
 //
-// The last revisions are read one after the other. If too few of them changed the range, its keys are asked when
-// they changed (changes-of-range.ts), and only those revisions are read. So a key that has not changed for a
-// million revisions costs no more than another. A range with too many keys for that is read on, revision by
-// revision.
+// The most recent revisions are scanned sequentially. If too few of them changed the range, the revisions that did are
+// looked up from its keys (changes-of-range.ts), and only those are read. A key that has not changed for a million
+// revisions therefore costs no more than any other. If the range has too many keys for that, the sequential scan
+// continues.
 
-/** A page of what was done before `query.before`. Compacted history is left out, without an error. */
+/** A page of the changes before `query.before`. Compacted history is omitted without an error. */
 export class PageBack extends HistoryLines {
   /** Events before this position are still to be read. */
   private position: HistoryPosition;
-  /** True if nothing before the position is kept. */
+  /** True if no history is retained before the position. */
   private isAtEnd = false;
 
   constructor(model: StateModel, query: HistoryBackQuery) {
@@ -150,7 +158,7 @@ export class PageBack extends HistoryLines {
   }
 
   *read(nearEvents = NEAR_EVENTS): Steps<HistoryPage> {
-    // The page before came from another replica, and this one is behind it.
+    // The previous page came from another replica, and this one lags behind it.
     if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
     try {
       yield* this.readOn(nearEvents);
@@ -159,16 +167,16 @@ export class PageBack extends HistoryLines {
         yield* changes === null ? this.readOn(FAR_EVENTS) : this.readChanges(changes);
       }
     } catch (error) {
-      // History that was compacted during the read may be missing. That is no error: the pages just end there.
+      // History that was compacted during the read may be missing. That is not an error: the pages simply end there.
       if (this.nextRevision > this.compactRevision) throw error;
       this.isAtEnd = true;
     }
-    // Within a revision events have the order in which they were done.
+    // Within a revision, events appear in the order in which they were applied.
     const revisions = this.revisions.map((line) => ({ ...line, events: line.events.toReversed() }));
     return this.page(this.isAtEnd ? null : this.position, revisions);
   }
 
-  /** Reads up to about this many events, one after the other. */
+  /** Scans up to about this many events sequentially. */
   private *readOn(eventsMax: number): Steps {
     let left = eventsMax;
     let isEnd = false;
@@ -200,7 +208,7 @@ export class PageBack extends HistoryLines {
     this.position = { revision: oldest, index: 0 };
   }
 
-  /** True if the part has nothing that is before the position. */
+  /** True if the part contains nothing before the position. */
   private isAfter({ revision, index }: RevisionPart): boolean {
     const { position } = this;
     return revision > position.revision || (revision === position.revision && index >= position.index);
@@ -216,13 +224,13 @@ export class PageBack extends HistoryLines {
     if (!follows && !this.model.mayLack(this.nextRevision)) throw missing(this.nextRevision);
   }
 
-  /** The revision before the position, or of the events before it. */
+  /** The next revision to read: that of the event just before the position. */
   private get nextRevision(): Revision {
     const { revision, index } = this.position;
     return index > 0 ? revision : revision - 1;
   }
 
-  /** Takes the events of a part that are before the position, the last one first. Returns false if the page is full. */
+  /** Adds the events of a part that precede the position, last one first. Returns false if the page is full. */
   private take(part: RevisionPart): boolean {
     const { revision, index, events } = part;
     this.mustFollow(part);

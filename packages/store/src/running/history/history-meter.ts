@@ -1,20 +1,20 @@
 /**
- * Counts how much room the history takes, and remembers when it was made. By that the leader decides what to compact
- * (housekeeper.ts). There is one for the keys of programs and one for all others (programs.ts in protocol).
+ * Tracks how much space the history takes and when it was written. The leader uses this to decide what to compact
+ * (housekeeper.ts). There is one meter for the system keyspace and one for all other keys (programs.ts in protocol).
  *
- * It keeps few marks, each of a moment in the past. Where they lie closest, one is left out, so each takes about the
- * same share of what is kept.
+ * A meter keeps a small number of marks, each a sample of a past moment. It drops a mark where they are densest, so
+ * that each covers about the same share of the retained history.
  */
 import type { ClusterMs, Revision } from '@kvd/protocol';
 import type { HistoryMark } from '@kvd/replica';
 
 export const MARKS_MAX = 64;
-/** Marks that are nearer to each other than both are not worth keeping. */
+/** Marks that are closer together than both of these limits are not worth keeping. */
 const NEAR_MS = 1_000;
 const NEAR_BYTES = 256 * 1024;
 
 export class HistoryMeter {
-  /** Ascending. The last one is of the latest change. */
+  /** In ascending order. The last mark is that of the latest change. */
   readonly marks: HistoryMark[];
   private revision: Revision;
   private revisions: number;
@@ -28,7 +28,7 @@ export class HistoryMeter {
     this.bytes = last?.bytes ?? 0;
   }
 
-  /** Adds what a change leaves on the disk. */
+  /** Adds the disk space that a change leaves in the history. */
   add(revision: Revision, bytes: number): void {
     if (revision > this.revision) this.revisions += 1;
     this.revision = revision;
@@ -51,7 +51,7 @@ export class HistoryMeter {
     if (marks.length > MARKS_MAX) this.leaveOut();
   }
 
-  /** The history up to this revision is compacted. */
+  /** Drops the marks for history that is compacted up to this revision. */
   forget(revision: Revision): void {
     const gone = this.marks.findIndex((mark) => mark.revision >= revision);
     this.marks.splice(0, gone < 0 ? this.marks.length - 1 : gone);

@@ -1,7 +1,7 @@
 /**
- * Reads the past: a key as of a revision, and what revisions did. Memory is searched first, then the disk,
- * both as they were when the read began. History may be compacted during a read, so each read checks that at
- * its end.
+ * Historical reads: a key as of a revision, and the events of past revisions. Memory is searched first and then the
+ * disk, both as they were when the read began. History may be compacted during a read, so each read checks for that
+ * when it finishes.
  */
 import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
 import type { HistoryQuery } from '@kvd/replica';
@@ -16,7 +16,7 @@ import { FAR_EVENTS, HistoryLines, missing, NEAR_EVENTS } from './history-lines.
 import { decodeVersion, opened, type RevisionPart, type StoredEvent } from './history-records.js';
 import { RevisionParts } from './revision-parts.js';
 
-/** The entry of a key after `revision`. */
+/** Returns the entry of a key as of `revision`. */
 export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision): Steps<Entry | null> {
   const text = keyText(key);
   const record = yield* model.asOf(
@@ -52,7 +52,10 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Steps<Kv
   }
 }
 
-/** A page of what revisions did. A compacted start is an error; 0 means the oldest revision, whichever that is by then. */
+/**
+ * Reads a page of history forward. Starting at a compacted revision is an error. A start of 0 means the oldest revision
+ * available at the time of the read.
+ */
 export function* pageForward(
   model: StateModel,
   query: HistoryQuery,
@@ -68,8 +71,8 @@ export function* pageForward(
 }
 
 /**
- * The next revisions are read one after the other. If too few of them changed the range, its keys are asked when they
- * changed, and only those revisions are read (changes-of-range.ts).
+ * Scans the next revisions sequentially. If too few of them changed the range, the revisions that did are looked up
+ * from its keys, and only those are read (changes-of-range.ts).
  */
 class PageForward extends HistoryLines {
   constructor(
@@ -81,7 +84,7 @@ class PageForward extends HistoryLines {
     super(model, query);
   }
 
-  /** Null: the start is compacted, perhaps since the read began. */
+  /** Returns null if the start is compacted, which may have happened since the read began. */
   *read(nearEvents: number): Steps<HistoryPage | null> {
     const start = this.position.revision;
     try {
@@ -106,18 +109,18 @@ class PageForward extends HistoryLines {
     return this.position.revision > this.revision;
   }
 
-  /** Reads up to about this many events, one after the other. */
+  /** Scans up to about this many events sequentially. */
   private *readOn(eventsMax: number): Steps {
     let left = eventsMax;
     yield* this.parts().read((part) => {
       left -= part.events.length;
       return this.take(part) && left > 0;
     });
-    // What programs did in the last revisions may be compacted.
+    // Changes to system keys in the last revisions may have been compacted.
     if (left > 0 && !this.isFull && !this.isAtEnd) this.skipTo(this.revision + 1);
   }
 
-  /** Reads only these revisions, which ascend. */
+  /** Reads only these revisions, which must be in ascending order. */
   private *readChanges(revisions: readonly Revision[]): Steps {
     for (const revision of [
       ...revisions.filter((each) => each >= this.position.revision),
@@ -137,12 +140,15 @@ class PageForward extends HistoryLines {
     return new RevisionParts(this.model, this.position.revision, this.position.index);
   }
 
-  /** Takes the events of a part. Parts from memory may repeat some that came from the disk. False: the page is full. */
+  /**
+   * Adds the events of a part. Parts from memory may repeat some that came from disk. Returns false if the page is
+   * full.
+   */
   private take(part: RevisionPart): boolean {
     if (part.revision > this.revision || part.revision < this.position.revision) return true;
     const from = part.revision === this.position.revision ? Math.max(0, this.position.index - part.index) : 0;
     if (from >= part.events.length) {
-      // These events were read before. The position is in a later part, or after this revision.
+      // These events have already been read. The position is in a later part, or after this revision.
       if (!part.more) this.advance(part);
       return true;
     }
@@ -157,7 +163,7 @@ class PageForward extends HistoryLines {
     return !this.isFull;
   }
 
-  /** @throws StoreError damaged: something that must be there was missing before this revision */
+  /** @throws StoreError damaged: history that must exist is missing before this revision */
   private skipTo(revision: Revision): void {
     if (revision === this.position.revision) return;
     if (!this.model.mayLack(revision - 1)) throw missing(this.position.revision);

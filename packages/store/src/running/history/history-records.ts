@@ -1,21 +1,21 @@
 /**
- * The records of the history: earlier versions of keys, and what each revision did. They are sealed
+ * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are sealed
  * (sealed.ts). Nothing here does I/O.
  *
  *     g + span (5) + key' + revision (8)
  *                                  body: revision that superseded it (8) | the record as it was (kv-record.ts)
  *     h + key' + revision (8)      the same, in older directories (identity-file.ts)
  *     w + revision (8) + index (4) body: [part, …], a part [revision, note, index, more, [kind, key, before, …]]
- *                                  and, from TIMES_LEVEL on, the cluster's time
+ *                                  and, from TIMES_LEVEL on, the cluster time
  *
- * Versions: the span is explained in version-spans.ts. key' is the key with 00 written as 00 FF, followed by
- * 00 00. So the versions of a key are neighbours, and keys sort as their bytes do. A version is valid from
- * its revision until the one that superseded it.
+ * Versions: spans are explained in version-spans.ts. key' is the key with 00 escaped as 00 FF, followed by 00 00. The
+ * versions of a key are therefore adjacent, and keys sort in byte order. A version is valid from its revision until the
+ * one that superseded it.
  *
- * Revisions: small ones share a record, a large one is cut into parts over several records. `index` is the
- * place of the part's first event in the revision. `more` says that another part follows, in the next record.
- * The record's key names its first part. `before` is the revision of the version that an event superseded; 0
- * if the key was absent.
+ * Revisions: small ones share a record, and a large one is split into parts across several records. `index` is the
+ * position of the part's first event within the revision. `more` means that another part follows in the next record.
+ * The record's key identifies its first part. `before` is the revision of the version that an event superseded, or 0 if
+ * the key did not exist.
  */
 import {
   KEY_BYTES_MAX,
@@ -32,46 +32,46 @@ import { checkRecord, type KvRecord, storedOf } from '../state/kv-record.js';
 import { KIND_OLD_VERSION, KIND_REVISION, KIND_VERSION, PREFIX_BYTES } from '../state/state-records.js';
 
 export interface Version {
-  /** The revision that made the version. */
+  /** The revision that created the version. */
   readonly revision: number;
   /** The revision that replaced or deleted it. */
   readonly superseded: number;
-  /** A stub, if its value is stored apart on disk (kv-record.ts). */
+  /** A stub if its value is stored separately on disk (kv-record.ts). */
   readonly record: KvRecord;
 }
 
-/** A change of one key. */
+/** A change to one key. */
 export interface StoredEvent {
   readonly kind: 'put' | 'delete';
-  /** The key as text. */
+  /** The key, as a key string. */
   readonly key: string;
   /** The revision of the version that it superseded; 0 if the key was absent. */
   readonly before: number;
 }
 
-/** Everything that one revision did. */
+/** All changes of one revision. */
 export interface RevisionDone {
   readonly revision: number;
   readonly note: RevisionNote;
   readonly events: readonly StoredEvent[];
 }
 
-/** A part of what one revision did. */
+/** A consecutive part of one revision's changes. */
 export interface RevisionPart extends RevisionDone {
-  /** Place of the first event in the revision. */
+  /** The index of the part's first event within the revision. */
   readonly index: number;
   /** True if another part follows. */
   readonly more: boolean;
 }
 
-/** A record of what revisions did, before it is written. */
+/** A revision record that has not been written yet. */
 export interface LoggedRecord {
   readonly key: Buffer;
   /** The revision of its last part. */
   readonly through: Revision;
-  /** The body at this moment. */
+  /** The current body. */
   body(): Buffer;
-  /** Remembers the parts that the record has now. The result decodes them when it is called. */
+  /** Captures the record's current parts. The returned function decodes them. */
   snapshot(): () => readonly RevisionPart[];
 }
 
@@ -89,7 +89,7 @@ const SPAN_BYTES = 5;
 
 const writer = new MsgpackWriter();
 
-/** The number of a span. Null: versions that are not in spans, as in older directories. */
+/** The number of a span. Null for versions that are not in spans, as in older data directories. */
 export type Span = number | null;
 
 /** The first possible key of a span. */
@@ -189,7 +189,10 @@ export function recordBody(parts: number, encoded: Uint8Array): Buffer {
   return Buffer.concat([writer.finish(), encoded]);
 }
 
-/** The logical key and the body of a record of the history on disk. @throws StoreError damaged */
+/**
+ * Returns the logical key and the unsealed body of an on-disk history record.
+ * @throws StoreError damaged
+ */
 export function opened([diskKey, sealed]: Pair): [logical: Buffer, body: Buffer] {
   const logical = diskKey.subarray(PREFIX_BYTES);
   return [logical, unseal(logical, sealed).body];

@@ -18,7 +18,7 @@ import { PLAIN_SCAN } from '../state/key-range.js';
 import { RevisionParts } from './revision-parts.js';
 import { scanState } from './scan.js';
 
-/** To read on over so many revisions is cheaper than to look for the next one. */
+/** Scanning across this many revisions is cheaper than seeking to the next one. */
 const NEAR = 256;
 
 interface Found extends ScanPage {
@@ -62,14 +62,14 @@ export function* journalPage(
 }
 
 /**
- * Where the entries of a journal end, behind its prefix. A key that is put by hand with a number from 10^15 on does not
- * raise `last` (numberInKey). A reader that took it for an entry would wait behind it, and miss all later entries.
+ * The key suffix at which a journal's entries end. A key written by hand with a number of 10^15 or more does not raise
+ * `last` (numberInKey). A reader that mistook it for an entry would wait for entries after it, and miss all later ones.
  */
 function endOf(last: number): string {
   return journalDigits(Math.max(1e15, last + 1));
 }
 
-/** Finds entries from a key on. */
+/** Finds entries, starting at a key. */
 function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<Found> {
   for (let from = first; ; ) {
     const page = yield* scanState(model, {
@@ -82,13 +82,13 @@ function* find(model: StateModel, prefix: string, first: Uint8Array, limit: numb
       const index = journalIndex(prefix, Buffer.from(entry.key).toString('utf8'));
       return index === null ? [] : [{ index, entry }];
     });
-    // Somebody may have put other keys there.
+    // A client may have written other keys under the prefix.
     if (numbered.length > 0 || page.next === null) return { ...page, numbered };
     from = page.next;
   }
 }
 
-/** Finds who made these revisions, which ascend, and when. */
+/** Finds the author and time of these revisions, which must be in ascending order. */
 function* notesOf(
   model: StateModel,
   revisions: readonly Revision[],

@@ -1,7 +1,7 @@
 /**
- * One number for all keys with their values, which is the same on every replica at the same revision. It is the sum of
- * the records' hashes. The state has the present one and those of the latest revisions. For an earlier one, the records
- * of that time are read page by page, without their values.
+ * Computes a hash of all keys and their values, which is identical on every replica at the same revision. It is the sum
+ * of the records' hashes. The state holds the current hash and those of recent revisions. For an earlier revision, the
+ * records as of that revision are read page by page, without their values.
  */
 import { KvdError, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes } from '../../bytes/bytes.js';
@@ -14,7 +14,7 @@ import type { Found } from './scan-stream.js';
 import { findRecords } from './scan.js';
 
 export interface KeysHashQuery {
-  /** Null: now. 0: before the first change. */
+  /** Null means the current revision, and 0 means before the first change. */
   readonly revision: Revision | null;
   /** Called before each page. If it returns false, the hash fails with KVD_TIMEOUT. */
   readonly isWanted: () => boolean;
@@ -29,7 +29,7 @@ export interface KeysHash {
 
 const ALL = { from: '', to: '' };
 
-/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read, and errors of the disk */
+/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
 export function* hashKeys(model: StateModel, { revision: asked, isWanted }: KeysHashQuery): Steps<KeysHash> {
   const revision = asked ?? model.revision;
   model.checkRevision(revision, ALL);

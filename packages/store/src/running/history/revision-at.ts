@@ -1,4 +1,4 @@
-/** Finds the last revision up to a time. */
+/** Finds the last revision at or before a given time. */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { Moment } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
@@ -8,13 +8,13 @@ import type { Stamp } from '../time/reckoning.js';
 import { searchByTime, timeText, uncertainText } from '../time/time-search.js';
 import { RevisionParts } from './revision-parts.js';
 
-/** At first, one revision of so many is looked at. */
+/** The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLED_MIN` revisions apart. */
 const SAMPLES_MAX = 128;
 const SAMPLED_MIN = 512;
-/** By how much the clock of who asks may be ahead. */
+/** How far ahead the client's clock may be. */
 const AHEAD_MS = 60_000;
 
-/** Goes with an error, and with a time before the first change of the cluster. */
+/** The result that accompanies an error, and the result for a time before the cluster's first change. */
 export const NO_REVISION: RevisionAt = { type: 'revision-at', revision: 0, madeMs: 0 };
 
 interface RevisionStamp extends Stamp {
@@ -22,9 +22,9 @@ interface RevisionStamp extends Stamp {
 }
 
 /**
- * @param now what the clocks show now, in case that who asks did not tell
- * @throws KvdError KVD_COMPACTED: the history does not go back so far. KVD_BAD_REQUEST: several revisions may be meant, or
- *   the time is in the future
+ * @param now the current clock readings, used if the client did not send its own time
+ * @throws KvdError KVD_COMPACTED: the history does not reach back that far. KVD_BAD_REQUEST: the time is ambiguous
+ *   between several revisions, or is in the future
  */
 export async function revisionAt(
   model: StateModel,
@@ -35,7 +35,7 @@ export async function revisionAt(
   const present = { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > present.wallMs + AHEAD_MS)
     throw bad(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
-  /** The stamps from a revision on, until `take` returns false. */
+  /** Reads the timestamps from a revision onward, until `take` returns false. */
   const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
     const steps = new RevisionParts(model, from).read(
       ({ revision, note }) =>
@@ -60,7 +60,7 @@ export async function revisionAt(
         const stamps: RevisionStamp[] = [];
         await read(begin(part), (stamp) => {
           if (stamp.revision >= begin(part + 1) || stamp.revision > newest) return false;
-          // Many revisions have the time of one tick.
+          // Many revisions share the timestamp of one tick.
           if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
           stamps.push(stamp);
           return true;

@@ -1,6 +1,7 @@
 /**
- * What revisions did and is not on disk yet, in the form in which a flush will write it (history-records.ts).
- * It is encoded at once, because many objects that live until the next flush burden the garbage collector.
+ * Buffers the events of revisions that are not yet on disk, in the form in which a flush will write them
+ * (history-records.ts). They are encoded immediately, because many objects that live until the next flush would burden
+ * the garbage collector.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
 import { Victims } from '../apply/victims.js';
@@ -24,7 +25,7 @@ export class RevisionLog {
   /** Number of revisions. */
   count = 0;
   records: LoggedRecord[] = [];
-  /** The last record, as long as more fits into it. */
+  /** The last record, while it still has space. */
   private growing: RevisionRecord | null = null;
   private readonly scratch = new Scratch();
 
@@ -32,7 +33,7 @@ export class RevisionLog {
   add({ revision, note, events }: RevisionDone): void {
     this.count += 1;
     if (events.length === 0) {
-      // The job dispatcher has undone all changes of the command. Readers would take a gap for damage.
+      // The job dispatcher has undone all changes of the command. Readers would mistake a gap for corruption.
       const record = this.recordFor(revision, 0);
       record.count(EVENT_BYTES);
       record.append({ revision, note, index: 0, more: false, events });
@@ -70,7 +71,7 @@ export class RevisionLog {
     this.growing = null;
   }
 
-  /** The last record if it is not full, else a new one. */
+  /** Returns the last record if it is not full, otherwise a new one. */
   private recordFor(revision: Revision, index: number): RevisionRecord {
     if (this.growing !== null && !this.growing.isFull) return this.growing;
     this.end();
@@ -80,7 +81,7 @@ export class RevisionLog {
   }
 }
 
-/** A record that takes parts until it is full. */
+/** A record that accepts parts until it is full. */
 class RevisionRecord implements LoggedRecord {
   readonly key: Buffer;
   /** The revision of its last part. */
@@ -89,7 +90,7 @@ class RevisionRecord implements LoggedRecord {
   private events = 0;
   /** Approximate size of its events. */
   private bytes = 0;
-  /** Null while the record grows; its parts are then in the scratch buffer. */
+  /** Null while the record is open; its parts are then in the scratch buffer. */
   private encoded: Buffer | null = null;
 
   /**
@@ -127,12 +128,12 @@ class RevisionRecord implements LoggedRecord {
     this.encoded ??= recordBody(this.parts, this.scratch.content);
   }
 
-  /** The body at this moment. */
+  /** The current body. */
   body(): Buffer {
     return this.encoded ?? recordBody(this.parts, this.scratch.content);
   }
 
-  /** Remembers the parts that the record has now. The result decodes them when it is called. */
+  /** Captures the record's current parts. The returned function decodes them. */
   snapshot(): () => readonly RevisionPart[] {
     const { key } = this;
     const body = this.body();
@@ -140,7 +141,7 @@ class RevisionRecord implements LoggedRecord {
   }
 }
 
-/** Buffer for the parts of the record that grows. There is only one at a time. */
+/** The buffer for the parts of the open record. Only one record is open at a time. */
 class Scratch {
   private bytes = Buffer.allocUnsafeSlow(FIRST_BYTES);
   private length = 0;
@@ -168,7 +169,7 @@ class Scratch {
 // The records of a revision with very many events (history-records.ts). Each is encoded only when the flush
 // writes it or a watcher reads it.
 
-/** Events in order: single ones, and deletions of many keys. */
+/** An ordered list of events: single events and bulk deletions. */
 export class EventList {
   readonly length: number;
 
@@ -176,7 +177,7 @@ export class EventList {
     this.length = parts.reduce((sum, part) => sum + (part instanceof Victims ? part.length : 1), 0);
   }
 
-  /** The ends of the records. The limits are the same as for small revisions. */
+  /** Returns the event index at which each record ends. The limits are the same as for small revisions. */
   ends(): number[] {
     const ends: number[] = [];
     let from = 0;

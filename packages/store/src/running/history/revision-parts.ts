@@ -1,6 +1,6 @@
 /**
- * Reads what revisions did, from the disk and from memory, both as they were when the reading began. Parts that were
- * being flushed may come twice, so callers must look at the revisions.
+ * Reads the events of revisions from disk and from memory, both as they were when the read began. Parts that were being
+ * flushed may appear twice, so callers must check the revision numbers.
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import type { Pair, RangeReader } from '../../database/ordered-store.js';
@@ -11,7 +11,10 @@ import { KIND_REVISION, kindRange, stateKey } from '../state/state-records.js';
 import { decodeRevisions, opened, revisionKey, type RevisionPart } from './history-records.js';
 
 const DISK_PAGE = 128;
-/** The most records that are read at once backwards. Each has up to 128 parts, and all are decoded in one turn. */
+/**
+ * The maximum number of records per backward read. Each has up to 128 parts, and all are decoded in one event loop
+ * turn.
+ */
 const BACK_PAGE_MAX = 16;
 
 /** Returns false to stop. May throw. */
@@ -19,9 +22,9 @@ type Visit = (part: RevisionPart) => boolean;
 
 const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...opened(pair));
 
-/** Reads from a place in the history on. The first parts may lie before the place. */
+/** Reads forward from a position in the history. The first parts may precede the position. */
 export class RevisionParts {
-  /** Reads the last record that begins at or before the place. */
+  /** Reads the last record that begins at or before the position. */
   private readonly first: RangeReader;
   private readonly rest: RangeReader;
   private readonly memory: readonly (() => readonly RevisionPart[])[];
@@ -29,15 +32,15 @@ export class RevisionParts {
   constructor({ store, generation, space }: StateModel, revision: Revision, index = 0) {
     const split = stateKey(generation, revisionKey(revision, index + 1));
     const all = kindRange(generation, KIND_REVISION, KIND_REVISION);
-    // A flush may end in another thread between any two of these lines, and moves records from memory to the
-    // disk. So the later part of the history is opened first, and memory last: a record that one reader
-    // misses is seen by the next. In the other order, the record of the place itself could be missed by both.
+    // A flush may finish in another thread between any two of these lines, moving records from memory to disk. The
+    // later part of the history is therefore opened first, and memory last: a record that one reader misses is seen by
+    // the next. In the opposite order, both could miss the record at the position itself.
     this.rest = store.range({ ...all, gte: split });
     this.first = store.range({ ...all, lt: split, reverse: true });
     this.memory = space.history.revisionsFrom(revision);
   }
 
-  /** May be called once. */
+  /** May be called only once. */
   *read(visit: Visit): Steps {
     try {
       let pairs = yield* nextPairs(this.first, 1);
@@ -57,7 +60,7 @@ export class RevisionParts {
   }
 }
 
-/** Reads backwards from an event. Returns true if there was nothing more. */
+/** Reads backward from an event. Returns true if it reached the beginning of the history. */
 export function* readPartsBefore(
   { store, generation, space }: StateModel,
   before: HistoryPosition,
@@ -85,17 +88,17 @@ export function* readPartsBefore(
 
 /** A key that has changed after some revision. */
 export interface Changed {
-  /** The revision of the version that it had then; 0: it was absent. */
+  /** The revision of the version that the key had then, or 0 if it did not exist. */
   readonly before: Revision;
   /** The revision that superseded that version. */
   readonly by: Revision;
-  /** Does it exist now? */
+  /** True if the key currently exists. */
   readonly exists: boolean;
 }
 
 /**
- * Finds the keys of a range that changed after a revision, in `parts`, which begin there. The first change of a key
- * names the version before it. Null: there were more than `changesMax` changes of any keys.
+ * Finds the keys in a range that changed after a revision, by reading `parts`, which start there. A key's first change
+ * identifies the version before it. Returns null if there were more than `changesMax` changes, counting all keys.
  */
 export function* changedSince(
   parts: RevisionParts,

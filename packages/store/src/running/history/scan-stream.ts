@@ -1,6 +1,6 @@
 /**
- * One of the streams that a scan merges (scan.ts): records on disk in key order, overlaid by what memory
- * knows of the same keys. It is read in pieces until it has all that fits into a page.
+ * The streams that a range scan merges (scan.ts). A stream yields on-disk records in key order, overlaid with the
+ * in-memory changes to the same keys. It is read in chunks until it has everything that fits in a page.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
 import { compareText, keyBytes } from '../../bytes/bytes.js';
@@ -22,56 +22,56 @@ import {
 } from './history-records.js';
 import { type Changed, changedSince, RevisionParts } from './revision-parts.js';
 
-/** The most keys that one page of a count covers. */
+/** The maximum number of keys that one page of a count covers. */
 const COUNT_MAX = 50_000;
-/** A page ends after this many records, even if few of them belong into it. */
+/** A page ends after reading this many records, even if few of them belong in it. */
 const READ_MAX = 50_000;
 /**
- * How many records are read from disk at once. Each read has a cost of its own, whatever its size. So one is enough for a
- * page of 1,024 entries, and for the key behind it, which shows where the next page begins.
+ * The number of records per disk read. Each read has a fixed cost regardless of its size, so a single read covers a
+ * page of 1,024 entries plus the following key, which shows where the next page begins.
  */
 const DISK_PAGE = 1025;
 const DISK_PAGE_MIN = 64;
-/** Sizes of a piece when a sieve leaves records out, which is faster than the disk. */
+/** The read sizes when a filter (`sieve`) excludes records. Filtering is faster than the disk. */
 const SIEVED_MAX = 8192;
 const SIEVED_DISK_PAGE = 1024;
 
 export type Item = readonly [key: string, record: KvRecord];
 
 export interface Found {
-  /** The items in any order. Some may lie behind `end`. */
+  /** The items, in any order. Some may be past `end`. */
   readonly items: readonly Item[];
-  /** Where the next page begins; null: nothing is left. */
+  /** Where the next page begins, or null if nothing is left. */
   readonly end: string | null;
-  /** How many records a sieve has kept out. */
+  /** The number of records that a filter excluded. */
   readonly leftOut?: number;
 }
 
 export interface ScanSource {
-  /** The key that was read last. All items before it are found. Null before the first read. */
+  /** The last key read. All items before it have been found. Null before the first read. */
   readonly place: string | null;
   /** True once the page is full, or the range has no more keys. */
   readonly isDone: boolean;
   /** The first key that did not fit into the page. Null if all did. */
   readonly end: string | null;
-  /** Reads the next piece. */
+  /** Reads the next chunk. */
   readOn(): Steps;
   /** Returns the items before `end` with their values. */
   finish(end: string | null): Steps<readonly Item[]>;
   close(): void;
 }
 
-/** Decodes a pair of the disk. The record is null if it does not count. */
+/** Decodes a key-value pair from disk. The record is null if it is to be skipped. */
 export type Decode = (pair: Pair) => { readonly key: string; readonly record: KvRecord | null };
 
 interface StreamParts {
-  /** The records that memory has, in key order. Null: the key is absent, even if the disk has it. */
+  /** The in-memory records, in key order. A null record means that the key does not exist, even if it is on disk. */
   readonly overlay: readonly (readonly [string, KvRecord | null])[];
   readonly reader: RangeReader;
-  /** The key where `overlay` and `reader` end before the range does. Null: they do not. */
+  /** The key at which `overlay` and `reader` end, if that is before the end of the range. Otherwise null. */
   readonly rangeEnd: string | null;
   readonly decode: Decode;
-  /** False if the pair can be left out as it is. Absent: none can. */
+  /** Returns false if the pair can be skipped without decoding it. If absent, no pair can. */
   readonly mayMatch?: ((pair: Pair) => boolean) | undefined;
   readonly generation: number;
 }
@@ -121,7 +121,7 @@ export class ScanStream implements ScanSource {
   private takeAll(pairs: readonly Pair[]): void {
     const { mayMatch } = this.parts;
     for (const [i, pair] of pairs.entries()) {
-      // The last record is always decoded, because it shows how far the stream has got.
+      // The last record is always decoded, because it shows how far the stream has advanced.
       if (mayMatch !== undefined && i < pairs.length - 1 && !mayMatch(pair)) {
         this.read += 1;
         this.leftOut += 1;
@@ -137,8 +137,8 @@ export class ScanStream implements ScanSource {
     const { key, record } = this.parts.decode(pair);
     if (!this.takeOverlayBefore(key)) return false;
     this.read += 1;
-    // A page ends between two keys, never between two versions of one key, or the next page would begin where
-    // this did.
+    // A page ends between two keys, never between two versions of one key. Otherwise the next page would begin where
+    // this one did.
     const readMax = this.parts.mayMatch === undefined ? READ_MAX : SIEVED_MAX;
     if (this.read > readMax && key !== this.place) return this.stopAt(key);
     this.place = key;
@@ -152,7 +152,7 @@ export class ScanStream implements ScanSource {
     return this.take(key, record);
   }
 
-  /** Takes the overlay entries before `key`; all that are left if it is null. */
+  /** Adds the overlay entries before `key`, or all remaining ones if it is null. */
   private takeOverlayBefore(key: string | null): boolean {
     for (;;) {
       const over = this.parts.overlay[this.position];
@@ -195,15 +195,18 @@ export function bytesOf(key: string, record: KvRecord, { countOnly, keysOnly }: 
   return key.length + (keysOnly ? 0 : sizeOf(record));
 }
 
-// The stream of a scan that finds the earlier versions of a range which were valid at a revision.
+// The scan stream that finds the earlier versions in a range that were valid at a revision.
 //
-// There are two ways to find them. The first reads the versions of the keys, which is fast if keys have few
-// versions. The second reads what was changed since the revision, which is fast if that is little. The first
-// goes first. When it gets long the second is tried, and given up if it is long as well.
+// There are two strategies. The first reads the versions of the keys, which is fast if keys have few versions. The
+// second reads the changes since the revision, which is fast if there are few. The stream starts with the first. If
+// that takes long, it tries the second, and abandons it if that takes long as well.
 
-/** Earlier versions that are read at least before the second way is tried. */
+/** The minimum number of earlier versions to read before trying the second strategy. */
 const READS_MIN = 1024;
-/** With more changes than this the second way is given up: their versions are looked up in one turn. */
+/**
+ * The second strategy is abandoned beyond this many changes, because their versions are looked up in one event loop
+ * turn.
+ */
 const CHANGES_MAX = 4096;
 
 export class PastVersions implements ScanSource {
@@ -211,7 +214,7 @@ export class PastVersions implements ScanSource {
   private readonly changes: RevisionParts;
   private readonly patience: number;
   private hasTriedChanges = false;
-  /** The result of the second way, if it was short. */
+  /** The result of the second strategy, if there were few enough changes. */
   private short: Found | null = null;
 
   constructor(

@@ -1,7 +1,7 @@
 /**
- * A page of keys, now or as of a revision. It merges two streams in key order: present records that are old
- * enough, and earlier versions that were valid then. No key is in both. Each stream reads memory and disk as
- * they were when the page was asked for.
+ * Range scans: returns a page of keys, either current or as of a revision. A scan merges two streams in key order:
+ * current records that are old enough, and earlier versions that were valid at that revision. No key appears in both.
+ * Each stream reads memory and disk as they were when the page was requested.
  */
 import {
   type Entry,
@@ -35,7 +35,7 @@ import {
   ScanStream,
 } from './scan-stream.js';
 
-/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read, and errors of the disk */
+/** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
 export function scanState(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
   const page = scanPage(model, request, countedKeys);
   return request.revision === 0 ? page : model.asOf(request.revision, textRangeOf(request), page);
@@ -51,7 +51,7 @@ function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number
   return { type: 'page', entries: [], count, next: next === null ? null : keyBytes(next), revision };
 }
 
-/** Finds the records that the next keys had after `revision`, which must be readable. */
+/** Finds the records of the next keys as of `revision`, which must be readable. */
 export function* findRecords(model: StateModel, request: ScanRequest, revision: Revision): Steps<Found> {
   const present = presentStream(model, request, revision);
   const sources: ScanSource[] = [present];
@@ -75,8 +75,7 @@ export function* findRecords(model: StateModel, request: ScanRequest, revision: 
 }
 
 /**
- * Returns the source that has got least far, which is read next; undefined when the page is complete up to
- * `end`.
+ * Returns the source that is furthest behind, which is read next, or undefined when the page is complete up to `end`.
  */
 function hindmost(
   sources: readonly ScanSource[],
@@ -92,7 +91,10 @@ function hindmost(
   return sources.filter(isNeeded).sort(compare)[0];
 }
 
-/** Where the page ends: before the first key that a source left out. Null while no source has. */
+/**
+ * Returns where the page ends: before the first key that did not fit in a source's page. Null while there is no such
+ * key.
+ */
 function firstEnd(sources: readonly ScanSource[], request: ScanRequest): string | null {
   const ends = sources.flatMap(({ isDone, end }) => (isDone && end !== null ? [end] : []));
   return ends.sort((a, b) => compareKeys(request, a, b))[0] ?? null;
@@ -129,8 +131,8 @@ function presentStream(
 }
 
 /**
- * Searches a record before it is decoded. Only a hit is decoded and checked for damage. The user's key begins
- * at `start`.
+ * Matches the filter against a record before it is decoded. Only a match is decoded and checked for corruption. The
+ * user key begins at `start`.
  */
 function mayHold({ inKeys, inValues, finds }: Sieve, key: Buffer, start: number, record: Buffer): boolean {
   if (inKeys && finds(key, start)) return true;
@@ -171,25 +173,25 @@ function pageBound(key: string, { reverse }: ScanRequest): Buffer {
   return keyBytes(reverse ? `${key}\0` : key);
 }
 
-// Counts the keys of a range, now or as of a revision. It passes over the keys on disk without reading their records.
-// Then it corrects the number by what memory knows, and by what has changed since the revision.
+// Counts the keys in a range, either current or as of a revision. It iterates over the keys on disk without reading
+// their records, and then adjusts the count for the in-memory changes and for the changes since the revision.
 
-/** A page must not take longer than a leader has to answer a follower. */
+/** A page must not take longer than the time that a leader has to respond to a follower. */
 const PAGE_KEYS = 250_000;
-/** Keys that are counted in one turn. */
+/** The number of keys counted in one event loop turn. */
 const TURN_KEYS = 8192;
-/** Keys that are looked up in one turn. */
+/** The number of keys looked up in one event loop turn. */
 const LOOKUPS = 1024;
-/** With more changes since the revision than this, its keys are scanned instead. */
+/** With more than this many changes since the revision, the keys are scanned instead. */
 const CHANGES_MAX = 50_000;
 
-/** `next`: the first key that may not be counted yet; null: all are. */
+/** `next` is the first key that may not have been counted yet, or null if all have been. */
 interface CountedPage {
   readonly count: number;
   readonly next: string | null;
 }
 
-/** False if the request wants more than a count, or if a large deletion in its range is not on disk yet. */
+/** False if the request needs more than a count, or if a bulk deletion in its range is not yet on disk. */
 function isCount(request: ScanRequest, layers: readonly Layer[]): boolean {
   const { countOnly, limit, reverse, sieve } = request;
   if (!countOnly || limit > 0 || reverse || sieve !== undefined) return false;
@@ -197,7 +199,7 @@ function isCount(request: ScanRequest, layers: readonly Layer[]): boolean {
   return isEverything(range) || !layers.some((layer) => layer.deleted.some((keys) => reaches(keys, range)));
 }
 
-/** Counts as of `revision`, which must be readable. Null: too much has changed since. */
+/** Counts as of `revision`, which must be readable. Returns null if too much has changed since then. */
 function* countPage(
   model: StateModel,
   range: TextRange,
@@ -229,7 +231,7 @@ function* countPage(
   }
 }
 
-/** Counts the keys of the reader, and corrects the number by what memory says of them. */
+/** Counts the reader's keys, and adjusts the count for the in-memory changes to them. */
 function* countPresent(
   reader: RangeReader,
   generation: number,

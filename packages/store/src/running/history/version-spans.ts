@@ -1,15 +1,15 @@
 /**
- * Where earlier versions lie on disk. Revisions are divided into spans of equal length. A version lies in the
- * span of the revision that superseded it, sorted by key within the span.
+ * The on-disk layout of earlier versions. Revisions are partitioned into spans of equal length. A version is stored in
+ * the span of the revision that superseded it, sorted by key within the span.
  *
- * Why: all new versions go into the last span. So LevelDB's tables of earlier spans overlap with nothing new
- *   and are not written again. If all versions were sorted by key alone, every flush would touch the whole
- *   history, and LevelDB would write it again and again. The price: a read of the past looks into every span
- *   since its revision.
+ * Why: this limits write amplification. All new versions go into the last span, so the LevelDB tables of earlier spans
+ *   do not overlap with new data and are not rewritten. If all versions were sorted by key alone, every flush would
+ *   touch the whole history, and LevelDB would rewrite it repeatedly. The cost is that a historical read has to search
+ *   every span since its revision.
  *
- * A version that was valid after revision N was superseded later, if at all. So it is in the span of N + 1 or
- * a later one. In older directories it may also be among versions without spans (identity-file.ts). Those are
- * in key order and disappear with the compaction.
+ * A version that was valid as of revision N was superseded later, if at all, so it is in the span of N + 1 or a later
+ * one. In older data directories it may also be among the versions without spans (identity-file.ts). Those are sorted
+ * by key, and compaction eventually removes them.
  */
 import type { Revision } from '@kvd/protocol';
 import { unseal } from '../../bytes/sealed.js';
@@ -27,20 +27,20 @@ import {
   versionsFrom,
 } from './history-records.js';
 
-/** About 50 MB of versions of 100 B. */
+/** About 50 MB per span if versions are 100 bytes each. */
 export const DEFAULT_SPAN_REVISIONS = 2 ** 18;
 
 interface FoundVersion {
   readonly logical: Buffer;
   readonly sealed: Buffer;
-  /** A stub, if the value is stored apart. */
+  /** A stub if the value is stored separately. */
   readonly record: KvRecord;
 }
 
 export class VersionSpans {
   /**
-   * `revisions` is the length of a span, and must never change for a directory. `writes` says where new
-   * versions go; reads look in both places.
+   * `revisions` is the length of a span, and must never change for a data directory. `writes` selects where new
+   * versions are written; reads check both places.
    */
   constructor(
     private readonly revisions: number,
@@ -53,9 +53,9 @@ export class VersionSpans {
   }
 
   /**
-   * The version that `revision` made of `key`, if a revision from `first` to `last` superseded it. `read`
-   * gets a logical key.
-   * @throws StoreError damaged: it is missing, or was compacted meanwhile
+   * Finds the version of `key` that `revision` created, given that a revision from `first` to `last` superseded it.
+   * `read` takes a logical key.
+   * @throws StoreError damaged: the version is missing, or was compacted in the meantime
    */
   find(
     read: (logical: Buffer) => Buffer | undefined,
@@ -74,13 +74,12 @@ export class VersionSpans {
   }
 
   /**
-   * Ranges to look for the version of `key` that was valid after `revision`, in groups. The first pair of a
-   * group is that version, or no version of the group is. `present` is the state's revision.
+   * Returns groups of ranges in which to search for the version of `key` that was valid as of `revision`. Either the
+   * first pair of a group is that version, or the group does not contain it. `present` is the state's current revision.
    *
-   * Why: each range is read downwards from `revision`. In all spans but the first, every version was
-   *   superseded later than `revision`, so the first one found was valid. In the first span, the newest
-   *   version may have been superseded before; then all older ones were, too. Versions without spans are a
-   *   group of their own, for the same reason.
+   * Why: each range is read downward from `revision`. In all spans but the first, every version was superseded after
+   *   `revision`, so the first one found was valid. In the first span, the newest version may have been superseded
+   *   earlier, in which case all older ones were too. Versions without spans form a separate group for the same reason.
    */
   rangesAt(generation: number, key: string, revision: Revision, present: Revision): readonly KeyRange[][] {
     const rangeOf = (span: Span): KeyRange => ({
@@ -97,8 +96,8 @@ export class VersionSpans {
   }
 
   /**
-   * Ranges that hold all versions of a range of keys that were valid after `revision`. They also hold others.
-   * There is one range for each span.
+   * Returns one range per span. Together they contain, among others, all versions in a key range that were valid as of
+   * `revision`.
    */
   rangesOf(
     generation: number,
@@ -113,8 +112,8 @@ export class VersionSpans {
   }
 
   /**
-   * Ranges that hold the versions of `key` which revisions below `before` made, the newest one first.
-   * `compacted`: the history up to there is gone.
+   * Returns the ranges that contain the versions of `key` created by revisions below `before`, newest first. The
+   * history up to `compacted` has been removed.
    */
   rangesBack(
     generation: number,
@@ -134,7 +133,7 @@ export class VersionSpans {
     return Math.floor(superseded / this.revisions);
   }
 
-  /** The spans of versions that revisions from `first` to `last` superseded. */
+  /** Returns the spans that hold the versions superseded by revisions `first` to `last`. */
   private spansOf(first: Revision, last: Revision): number[] {
     const spans: number[] = [];
     const end = this.spanOf(last);

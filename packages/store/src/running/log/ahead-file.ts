@@ -1,10 +1,11 @@
 /**
- * The file `log/AHEAD`, and its format (write-ahead.ts says how it is used). All its room is written when it is
- * made. So a sync has no new size to record, which is most of its cost on a file system with a journal.
+ * The write-ahead log (WAL) file `log/AHEAD` and its format (write-ahead.ts describes its use). The file is
+ * preallocated by writing it in full when it is created. So a sync has no size change to record, which is most of its
+ * cost on a journaling file system.
  *
- * A write of the log takes whole sectors. Each is sealed (sealed.ts) with the number of the write and the length of
- * its operations. So a sector of an earlier round is never taken for a part of a later write, and neither are
- * the bytes of a value, which never begin a sector.
+ * Each write of the log takes whole sectors. Each sector is sealed (sealed.ts) with the number of the write and the
+ * length of its operations. So a sector from an earlier round is never mistaken for part of a later write, and neither
+ * are the bytes of a value, which never start a sector.
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
@@ -19,11 +20,11 @@ import { readBytes } from '../../readable.js';
 import { syncDirectory, writeSynced } from '../../synced-files.js';
 
 export const SECTOR_BYTES = 512;
-/** What a sector has room for, after its envelope and the length. */
+/** The payload of a sector: what remains after its envelope and the length. */
 const PIECE_BYTES = 491;
-/** The database is written once for 512 small writes. Far fewer would show in the 99th percentile of puts. */
+/** The database is written once per 512 small writes. A much smaller file would show in the p99 latency of puts. */
 const FILE_BYTES = 512 * SECTOR_BYTES;
-/** The key of the database's record that says that the file is in use. Sectors are sealed with it, too. */
+/** The key of the database record which marks the WAL file as in use. Sectors are also sealed with this key. */
 export const AHEAD_KEY = Buffer.from('a');
 
 const OPS: Codec<readonly { readonly key: Uint8Array; readonly value: Uint8Array | null }[]> = list(
@@ -33,11 +34,11 @@ const OPS: Codec<readonly { readonly key: Uint8Array; readonly value: Uint8Array
 );
 
 export interface AheadFile {
-  /** Its size, once it is made. */
+  /** The size of the file once it has been created. */
   readonly bytes: number;
   /** Null if there is no file. @throws StoreError damaged: the disk cannot read it */
   read(): Buffer | null;
-  /** Makes the file anew, full of zeros. Synced. */
+  /** Creates or recreates the file, filled with zeros. Synced. */
   make(): void;
   /** The sectors are on disk when `done` is called. */
   write(sectors: Buffer, position: number, done: Done<void>): void;
@@ -49,7 +50,7 @@ export class DiskAheadFile implements AheadFile {
   private readonly path: string;
   private fd: number | null = null;
 
-  /** `folder` is that of the log's database. So whatever copies, moves or removes a log takes the file with it. */
+  /** `folder` is the directory of the log's database, so copying, moving or removing a log includes the WAL file. */
   constructor(
     folder: string,
     private readonly durability: Durability = DURABILITY,
@@ -72,13 +73,13 @@ export class DiskAheadFile implements AheadFile {
     syncDirectory(dirname(this.path));
   }
 
-  /** In a thread of the pool, so that a replica whose disk hangs can still say so, and hand over. */
+  /** Runs in the thread pool, so that a replica whose disk hangs can still report that and transfer leadership. */
   write(sectors: Buffer, position: number, done: Done<void>): void {
     const { isDsyncEnough, flush } = this.durability;
     this.fd ??= openSync(this.path, isDsyncEnough ? constants.O_WRONLY | constants.O_DSYNC : 'r+');
     const { fd } = this;
     write(fd, sectors, 0, sectors.length, position, (error, written) => {
-      // A file system that copies on write needs new room all the same.
+      // A copy-on-write file system needs new space even for a preallocated file.
       if (error !== null || written < sectors.length)
         done(error ?? new StoreError('no-space', 'AHEAD took only a part of a write'), undefined);
       else if (isDsyncEnough) done(null, undefined);
@@ -92,7 +93,7 @@ export class DiskAheadFile implements AheadFile {
   }
 }
 
-/** The sectors of the write with this number. */
+/** Encodes the write with this number as sectors. */
 export function sectorsOf(number: number, ops: readonly StoreOp[]): Buffer {
   const bytes = encodeAs(OPS, ops);
   const sectors: Buffer[] = [];
@@ -104,7 +105,9 @@ export function sectorsOf(number: number, ops: readonly StoreOp[]): Buffer {
   return Buffer.concat(sectors);
 }
 
-/** The writes in the file whose numbers are above `after`, in order. One that lacks a sector has null. */
+/**
+ * The writes in the file whose numbers are above `after`, in order. A write that lacks a sector has null operations.
+ */
 export function writesIn(file: Buffer, after: number): (readonly [number, readonly StoreOp[] | null])[] {
   const bodies = new Map<number, Buffer[]>();
   for (let at = 0; at < file.length; at += SECTOR_BYTES) {
@@ -112,7 +115,7 @@ export function writesIn(file: Buffer, after: number): (readonly [number, readon
       const { marker, body } = unseal(AHEAD_KEY, file.subarray(at, at + SECTOR_BYTES));
       if (marker > after) bodies.set(marker, [...(bodies.get(marker) ?? []), body]);
     } catch {
-      // The sector was never written, or is torn or damaged. What is missing then is judged by the caller.
+      // The sector was never written, or is torn or corrupt. The caller decides whether the missing write matters.
     }
   }
   return [...bodies].sort(([a], [b]) => a - b).map(([number, some]) => [number, opsIn(some)]);

@@ -1,6 +1,6 @@
 /**
- * Reads a log from disk: at start, at a reload and for the verification. Anything it cannot explain is
- * damage. It never repairs.
+ * Loads a log from disk: at startup, on a reload and for verification. Any inconsistency is treated as corruption. It
+ * never repairs.
  */
 import {
   type Identity,
@@ -76,7 +76,7 @@ export function freshLog(identity: Identity): LoadedLog {
   return { recovered, head, series };
 }
 
-/** Loads a log. `onMarker` gets every marker, in order. Errors: StoreError damaged, or the disk's. */
+/** Loads a log. `onMarker` receives every marker, in order. Errors: StoreError damaged, or a disk error. */
 export function loadLog(
   store: OrderedStore,
   done: Done<LoadedLog | null>,
@@ -122,7 +122,7 @@ export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
   return unsealHead(required(store, HEAD_KEY, 'head'));
 }
 
-/** The damage of a log that ends before `acknowledged`, the number in the side file; null if it does not. */
+/** Returns a `damaged` error if the log ends before `acknowledged`, the number in the side file; otherwise null. */
 export function lostEnd({ recovered: { marker } }: LoadedLog, acknowledged: MarkerNumber): Error | null {
   return marker < acknowledged
     ? damaged(`marker ${acknowledged} was acknowledged, but the log ends with ${marker}`)
@@ -166,8 +166,7 @@ function readSeries(
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
   };
-  // Older markers were deleted. Under an earlier release LevelDB may have brought some back
-  // (parted-versions.ts).
+  // Older markers were deleted, but under an earlier release LevelDB may have resurrected some (parted-versions.ts).
   const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
   forEachPair(store.range(range), visit, (error) => {
     if (error !== null) return done(error, null);

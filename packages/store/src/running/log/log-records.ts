@@ -1,14 +1,14 @@
 /**
  * Keys and records of the log's database:
  *
- *     a          exists once there is a write-ahead file (ahead-file.ts)
+ *     a          exists once there is a WAL file (ahead-file.ts)
  *     c          configurations
  *     e + slot   what was accepted in the slot
  *     h          the head: promised ballot, chosenThrough, cutThrough; written with every batch
  *     i          identity
- *     m + number marker of the write with this number
+ *     m + number marker of the write with this number: a commit record that lists what it wrote
  *
- * Each record is sealed (sealed.ts) with the number of the marker that names it. Nothing here does I/O.
+ * Each record is sealed (sealed.ts) with the number of the marker that lists it. Nothing here does I/O.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
 import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol';
@@ -37,7 +37,7 @@ export const MARKERS_END = Buffer.from('n');
 /** The slot or the marker number in a key. */
 export const keyNumber = (key: Buffer): number => readU53(key, 1);
 
-/** More slots than one batch can write. A marker that names more is damaged. */
+/** More slots than one batch can write. A marker that lists more is corrupt. */
 const NAMED_MAX = 1_000_000;
 /** An incarnation is 32 hex digits. */
 const INCARNATION_BYTES = 32;
@@ -46,7 +46,7 @@ export interface Head {
   readonly promised: Ballot;
   readonly chosenThrough: Slot;
   readonly cutThrough: Slot;
-  /** Slots up to here were replaced by a snapshot, the last one that was installed; 0 if none was. */
+  /** Slots up to here were replaced by the most recently installed snapshot; 0 if none was installed. */
   readonly installedThrough: Slot;
   /** No entry has a higher slot. */
   readonly lastSlot: Slot;
@@ -54,14 +54,14 @@ export interface Head {
   readonly oldestMarker: MarkerNumber;
 }
 
-/** What one write wrote, apart from the head and the marker itself. */
+/** The commit record of one write: lists what it wrote, apart from the head and the marker itself. */
 export interface Marker {
   readonly promised: Ballot;
   readonly oldestMarker: MarkerNumber;
   readonly slots: readonly Slot[];
   readonly identity: boolean;
   readonly configurations: boolean;
-  /** Sum of the CRCs of the named entries, modulo 2^32. */
+  /** Sum of the CRCs of the listed entries, modulo 2^32. */
   readonly checksum: number;
 }
 

@@ -1,10 +1,10 @@
 /**
- * The acceptor's log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log").
- * Each write is atomic and synced (write-ahead.ts) and has a numbered marker. Only one is under way at a time.
- * kvd uses it on LevelDB, the simulator in memory.
+ * The acceptor's durable log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log"). Each
+ * write is atomic and synced (write-ahead.ts) and has a numbered marker. Only one write is in flight at a time. kvd
+ * runs it on LevelDB, the simulator in memory.
  *
- * It must never acknowledge a write before the sync, never write after an error until it was reloaded, and
- * never repair what it reads.
+ * It must never acknowledge a write before the sync, never write after an error until it has been reloaded, and never
+ * repair what it reads.
  */
 import {
   type ConfigurationAt,
@@ -46,28 +46,28 @@ import { WriteAhead } from './write-ahead.js';
 export interface LogParts {
   readonly store: CompactableStore;
   readonly side: SideFile;
-  /** Without it, every write goes to the database. */
+  /** The write-ahead log (WAL) file. Without it, every write goes to the database. */
   readonly ahead?: AheadFile;
-  /** Verifies the closed database as a start does. Called by a reload after a failed write. */
+  /** Verifies the closed database as at startup. Called by a reload after a failed write. */
   readonly verify: (done: Done<void>) => void;
   /**
-   * Called before each write, with the level of its configurations. Notes that in the identity file, where an older
-   * program looks before it opens the log. Returns the level that the file has.
+   * Called before each write, with the cluster version of its configurations. Records that version in the identity
+   * file, which an older release checks before it opens the log. Returns the cluster version in the file.
    */
   readonly noteLevel?: (level: number) => number;
   /**
-   * Removed entries may take this much room on disk, plus half of what the log took after the last
-   * compaction. Default: 64 MiB.
+   * Deleted entries may take this much disk space, plus half of the log's size after the last compaction. Default: 64
+   * MiB.
    */
   readonly deadBytesMax?: number;
 }
 
-/** The chosen slots and configurations that are known on disk. */
+/** The chosen slots and configurations that are durably recorded. */
 export type DurableMark = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
 
-/** Identity and configurations are written again at this age, so that old markers can go. */
+/** Identity and configurations are rewritten at this age, so that old markers can be deleted. */
 const META_AGE_MAX = 64;
-/** Markers kept beyond two per entry. Beyond that, old entries are written again to free some. */
+/** Number of markers allowed beyond two per entry. Above that, old entries are rewritten to free their markers. */
 const MARKERS_SLACK = 4096;
 const DEAD_BYTES_MAX = 64 * 1024 * 1024;
 /** Growth of the log, relative to its size after the last compaction, that makes another one worthwhile. */
@@ -84,10 +84,10 @@ export class OrderedLogStore implements LogStore {
   private configurations: readonly ConfigurationAt[];
   private poison: Error | null = null;
   private writing = false;
-  /** Slots up to here may be gone: a write under way may remove them. */
+  /** Slots up to here may be gone, because a write in flight may truncate them. */
   private cutFloor: Slot;
   private afterWrite: (() => void)[] = [];
-  /** Number of reads under way, what to do when they end, and reads that wait for the end of a reload. */
+  /** Number of reads in flight, the callback for when they finish, and the reads that wait for a reload to finish. */
   private reads = 0;
   private afterReads: (() => void) | null = null;
   private reloading = false;
@@ -112,8 +112,8 @@ export class OrderedLogStore implements LogStore {
    * Writes a batch and then calls `done`.
    *
    * Rule: `done` is called only after the sync. (S1)
-   * Why safe: the side file is written between the sync and `done`. So a log that later loses its end is
-   *   noticed, because the side file names a marker that is missing.
+   * Why safe: the side file is written between the sync and `done`. So if the log later loses its tail, that is
+   *   detected, because the side file refers to a marker that is missing.
    */
   write(batch: Persist, done: Done<MarkerNumber>): void {
     if (this.writing) throw new Error('S1: a write of the log is in flight');
@@ -144,12 +144,13 @@ export class OrderedLogStore implements LogStore {
         this.head = head;
         this.durable = { chosenThrough: head.chosenThrough, configurations: this.configurations };
         this.writeEnded();
-        // LevelDB would not free the room by itself: new slots have higher keys, so the old ones are never
+        // LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never
         // compacted.
         if (hasCut) this.reclaimRoom(head.cutThrough);
         done(null, marker);
       };
-      // A cut goes to the database at once: it is to free room, and readers do not look for removals in the file.
+      // A truncation goes straight to the database: its purpose is to free space, and readers do not look for deletions
+      // in the WAL.
       if (hasCut) this.ahead.endRound(marker, ops, level, written);
       else this.ahead.write(marker, ops, level, written);
     } catch (error) {
@@ -157,7 +158,7 @@ export class OrderedLogStore implements LogStore {
     }
   }
 
-  /** Reads entries. A read that comes during a reload waits for its end. */
+  /** Reads entries. A read that arrives during a reload waits for the reload to finish. */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
     if (this.reloading) {
       this.afterReload.push(() => this.read(fromSlot, throughSlot, bytesMax, done));
@@ -192,7 +193,7 @@ export class OrderedLogStore implements LogStore {
       bytes += record.length;
       return true;
     };
-    /** Takes the next entries as long as the write-ahead file has them. They are newer than the database's. */
+    /** Takes the next entries for as long as the WAL has them. They are newer than those in the database. */
     const takeWaiting = (): boolean => {
       for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
         const op = waiting.get(keyText(entryKey(slot)));
@@ -383,7 +384,7 @@ export class OrderedLogStore implements LogStore {
     this.cutFloor = cutThrough;
   }
 
-  /** True if the record is the reason why the oldest markers cannot be removed. */
+  /** True if the record prevents the oldest markers from being deleted. */
   private isStale(owner: MarkerNumber, number: MarkerNumber): boolean {
     return owner !== 0 && owner === this.series.oldest && number - owner > META_AGE_MAX;
   }
@@ -393,7 +394,7 @@ export class OrderedLogStore implements LogStore {
     else this.parts.store.defer(task);
   }
 
-  /** Runs `task` when no read is under way. */
+  /** Runs `task` when no read is in flight. */
   private whenRead(task: () => void): void {
     if (this.reads === 0) task();
     else this.afterReads = task;
@@ -412,7 +413,7 @@ export class OrderedLogStore implements LogStore {
   }
 }
 
-/** The highest level of the configurations in a batch. */
+/** The highest cluster version among the configurations in a batch. */
 function levelIn({ entries, configurations = [] }: Persist): number {
   let level = 0;
   for (const { configuration } of configurations) level = Math.max(level, levelOf(configuration));

@@ -1,8 +1,8 @@
 /**
- * The markers that a log keeps, in memory. Each write of the log has a numbered marker, which names the
- * records that it wrote. A marker owns a record until a later write replaces or removes that record.
+ * The in-memory index of a log's markers. Each write of the log has a numbered marker, a commit record that lists the
+ * records written. A marker owns a record until a later write replaces or deletes that record.
  *
- * The series has no gap from `oldest` to `last`. Only markers at its beginning that own nothing are removed.
+ * The series has no gaps from `oldest` to `last`. Only leading markers that own nothing are removed.
  */
 import type { MarkerNumber, Slot } from '@kvd/paxos';
 import type { Marker } from './log-records.js';
@@ -28,7 +28,7 @@ export class MarkerSeries {
     return this.ownerOfSlot.size;
   }
 
-  /** Adds the next marker, which now owns the records it names. */
+  /** Adds the next marker, which now owns the records that it lists. */
   add(marker: Pick<Marker, 'slots' | 'identity' | 'configurations'>): void {
     this.last += 1;
     for (const slot of marker.slots) {
@@ -53,7 +53,7 @@ export class MarkerSeries {
     return this.ownerOfSlot.get(slot);
   }
 
-  /** Notes that the slot's entry was removed. */
+  /** Records that the slot's entry was truncated. */
   cut(slot: Slot): void {
     this.release(this.ownerOfSlot.get(slot));
     this.ownerOfSlot.delete(slot);
@@ -68,7 +68,7 @@ export class MarkerSeries {
     return this.ownerOfSlot.entries();
   }
 
-  /** Removes the markers at the beginning that own nothing, up to `before`, and returns their numbers. */
+  /** Removes the leading markers that own nothing, up to `before`, and returns their numbers. */
   dropHead(before: MarkerNumber): MarkerNumber[] {
     const dropped: MarkerNumber[] = [];
     while (this.oldest < before && this.ownedBy(this.oldest) === 0) {

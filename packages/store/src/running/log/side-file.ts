@@ -1,9 +1,9 @@
 /**
- * The side file holds the number of the last marker that was acknowledged. If the log later loses its end,
- * this number shows it (ARCHITECTURE, "The log").
+ * The side file holds a high-water mark: the number of the last acknowledged marker. If the log later loses its tail,
+ * this number reveals the loss (ARCHITECTURE, "The log").
  *
- * The file has two sectors with a CRC each, which are written in turn, after the log's sync and before the
- * acknowledgement. It is synced only when it is created: it may be behind the log, but never ahead of it.
+ * The file has two sectors, each with a CRC. They are written alternately, after the log's sync and before the
+ * acknowledgment. The file is synced only when it is created: it may lag behind the log, but is never ahead of it.
  */
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { crc32 } from 'node:zlib';
@@ -19,14 +19,14 @@ const NUMBER_OFFSET = MAGIC.length + 1;
 const CRC_OFFSET = NUMBER_OFFSET + U53_BYTES;
 
 export interface SideFile {
-  /** Writes into the page cache, synchronously. Throws when the file system refuses. */
+  /** Writes to the page cache, synchronously. Throws on a file system error. */
   write(marker: number): void;
   /** @throws StoreError damaged: neither sector is valid */
   read(): number;
   close(): void;
 }
 
-/** The first content of a side file. */
+/** The initial content of a side file. */
 export function formatSide(marker: number): Buffer {
   return Buffer.concat([encodeSector(marker), encodeSector(marker)]);
 }
@@ -81,7 +81,7 @@ export class MemorySideFile implements SideFile {
   close(): void {}
 }
 
-/** Consecutive numbers go to different sectors, so a torn write leaves the number before. */
+/** Consecutive numbers go to different sectors, so a torn write leaves the previous number intact. */
 function sectorOffset(marker: number): number {
   return (marker % 2) * SECTOR_BYTES;
 }

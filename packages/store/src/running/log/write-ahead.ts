@@ -1,11 +1,12 @@
 /**
- * Makes the writes of the log durable (ARCHITECTURE, "The write-ahead file"). A small write goes to the file
- * (ahead-file.ts) and waits in memory. The database gets all that waits with the next write that does not fit, in one
- * synced batch. That ends a round, and the next one begins at the start of the file.
+ * The write-ahead log (WAL), which makes the log's writes durable (ARCHITECTURE, "The write-ahead file"). A small write
+ * goes to the WAL file (ahead-file.ts) and is buffered in memory. The next write that does not fit triggers a
+ * checkpoint: the database receives it and all buffered writes in one synced batch. That ends a round, and the next one
+ * begins at the start of the file.
  *
- * Rule: the log is the database, followed by the writes of the file that have the next numbers. (S1)
- * Why safe: a write is synced in one of the two before it counts. Every batch of the database is synced and has all
- *   earlier writes, so the database never has a gap, and the file is written over only when nothing rests on it.
+ * Rule: the log is the database, followed by the writes in the WAL file that have the next numbers. (S1)
+ * Why safe: a write is synced to one of the two before it counts. Every database batch is synced and includes all
+ *   earlier writes, so the database never has a gap, and the file is overwritten only when nothing depends on it.
  */
 import type { MarkerNumber } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -16,17 +17,26 @@ import { asStoreError, damaged } from '../../errors.js';
 import { AHEAD_KEY, type AheadFile, sectorsOf, writesIn } from './ahead-file.js';
 import { readHead } from './log-loader.js';
 
-/** Older releases do not read the file. They refuse a directory of this level, and until then there is no file. */
+/**
+ * Older releases do not read the WAL file. They reject a directory at this cluster version, and below it there is no
+ * WAL file.
+ */
 export const WRITE_AHEAD_LEVEL = 6;
-/** A write that would take more of the file than this goes to the database: it is not worth being written twice. */
+/**
+ * A write larger than this fraction of the file goes straight to the database, because it is not worth writing twice.
+ */
 const SHARE_MAX = 1 / 8;
 
 export class WriteAhead {
-  /** What only the file has, by keyText. Each round has a new map, so that a reader can keep the one it began with. */
+  /**
+   * Operations that are only in the WAL file, by key string. Each round has a new map, so that a reader can keep the
+   * one it started with.
+   */
   waiting = new Map<string, StoreOp>();
   /**
-   * Where the next write goes; null: to the database. So it is after every start and every failure. Then no number is
-   * in the file twice, and a disk that was full takes no vote before the database has found room.
+   * File offset of the next write; null if it goes to the database, as it does after every startup and every failure.
+   * That way no write number appears in the file twice, and a replica whose disk was full records no vote until the
+   * database has space again.
    */
   private position: number | null = null;
 
@@ -40,7 +50,7 @@ export class WriteAhead {
     return op === undefined ? this.store.get(key) : (op.value ?? undefined);
   }
 
-  /** Writes to the file if there is room. One write at a time, and none after a failed one. */
+  /** Writes to the WAL file if the write fits. Only one write at a time, and none after a failed one. */
   write(number: MarkerNumber, ops: readonly StoreOp[], level: number, done: Done<void>): void {
     const { file, position } = this;
     if (file === undefined || position === null || bytesOf(ops) > file.bytes * SHARE_MAX)
@@ -57,8 +67,9 @@ export class WriteAhead {
   }
 
   /**
-   * Writes to the database, with all that waits. `level` is the one in the identity file. The database notes that
-   * there is a file after it was made, and before anything is written to it.
+   * Checkpoint: writes `ops` to the database together with all buffered writes. `level` is the cluster version in the
+   * identity file. The database records that there is a WAL file after the file is created, and before anything is
+   * written to it.
    */
   endRound(number: MarkerNumber, ops: readonly StoreOp[], level: number, done: Done<void>): void {
     const file = level >= WRITE_AHEAD_LEVEL ? this.file : undefined;
@@ -77,10 +88,11 @@ export class WriteAhead {
   }
 
   /**
-   * Gives the database the writes that only the file has. Whoever opens a log does this before reading it.
+   * WAL replay: writes to the database whatever is only in the WAL file. Must be called after opening a log and before
+   * reading it.
    *
-   * Only the last write may lack a sector. The side file tells whether that one was acknowledged (verify-log.ts).
-   * Errors: StoreError damaged, and nothing was written; or the disk's.
+   * Only the last write may lack a sector. The side file shows whether that write was acknowledged (verify-log.ts).
+   * Errors: StoreError damaged, in which case nothing was written; or a disk error.
    */
   replay(done: Done<void>): void {
     let ops: readonly StoreOp[];

@@ -1,15 +1,16 @@
 /**
- * How many jobs of a queue may begin. The state notes in the key `begun` when jobs began, in few marks.
+ * A queue's sliding window rate limit: how many jobs may start. The state records job start times in the key `begun`,
+ * as a small number of marks.
  *
- * Rule: a mark counts until its newest job is older than the time of the limit.
- * Why: so in no stretch of that length more jobs begin than are allowed, wherever it begins.
+ * Rule: a mark counts until its newest job is older than the limit's window.
+ * Why: this way no interval of that length, wherever it begins, contains more job starts than allowed.
  */
 import type { ClusterMs, QueueLimit } from '@kvd/protocol';
 
-/** So many jobs began up to this time. */
+/** Each mark holds a time and the number of jobs that started in its bucket up to that time. */
 export type Begun = readonly (readonly [clusterMs: ClusterMs, jobs: number])[];
 
-/** Jobs that begin within this share of the time have one mark. */
+/** The window is divided into this many buckets. Jobs that start within one bucket share a mark. */
 const GRAINS = 16;
 
 /** Marks that are too old, or were written by another cluster whose time is ahead, do not count. */

@@ -1,9 +1,10 @@
 /**
- * Decides what the loss of a worker means for a job whose handler had started (JOBS.md, "Workers that crash"). Pure.
+ * Decides how the loss of a worker affects a job whose handler had started, and isolates poison jobs (JOBS.md, "Workers
+ * that crash"). Pure.
  *
- * Rule: a job fails by the loss of its worker only if it was the only job running there.
- * Why: any of the worker's jobs may have crashed the process. So a shared loss is excused, and after repeated losses
- *   the job is isolated: it runs alone. That ends, because an isolated attempt is never excused.
+ * Rule: the loss of a worker fails a job only if it was the only job running there.
+ * Why: any of the worker's jobs may have crashed the process. A shared loss is therefore excused, and after repeated
+ *   losses the job is isolated: it runs alone. This terminates, because an isolated attempt is never excused.
  */
 import type { CrashRecord } from '@kvd/protocol';
 
@@ -11,11 +12,11 @@ import type { CrashRecord } from '@kvd/protocol';
 const LOSSES_BEFORE_ISOLATION = 2;
 
 export interface LostAttempt {
-  /** Its number, from 1. */
+  /** The attempt number, starting at 1. */
   readonly attempt: number;
   /** How many attempts the job is allowed. */
   readonly attempts: number;
-  /** Had the worker started other jobs, too? */
+  /** True if the worker had also started other jobs. */
   readonly isShared: boolean;
 }
 

@@ -1,10 +1,11 @@
 /**
- * The job dispatcher. After the changes of a revision that touch a queue, it adds what follows from them, so that all of
- * it is one revision (JOBS.md).
+ * The job dispatcher. When a revision's changes touch a queue, it appends the changes that follow from them, so that
+ * everything commits as one revision (JOBS.md).
  *
- * Rule: a job goes to a worker that is there and has room, in the order of the queue, and is in one place only.
- * Rule: nothing is read but keys and the batch, and a revision has a bounded number of moves. The leader sees what is left
- *   over, and proposes to go on.
+ * Rule: jobs are dispatched in queue order to workers that are registered and have spare concurrency, and a job is in
+ *   only one place at a time.
+ * Rule: only the keys and the batch are read, and the number of job moves per revision is bounded. The leader detects
+ *   any remaining work and proposes a command to continue it.
  */
 import { JOB_ATTEMPTS, journalDigits, LEVEL } from '@kvd/protocol';
 import type { Moment } from '@kvd/replica';
@@ -22,11 +23,11 @@ import type { QueueTable } from './queue-table.js';
 import { parseAttempts } from './records.js';
 import type { Worker } from './worker-pool.js';
 
-/** How many jobs a revision moves at most, besides those that its commands name. */
+/** The maximum number of jobs that a revision moves, in addition to those that its commands name. */
 export const MOVES_MAX = 1_024;
 /** A larger job is not read when its worker is lost, because that worker may have had a thousand of them. */
 const READ_JOB_BYTES_MAX = 64 * 1024;
-/** Makes numbers for jobs whose position is taken. */
+/** The quota owner used to allocate a new sequence number for a job whose position is occupied. */
 const STATE: Taker = { owner: '', isReplica: true, level: LEVEL };
 
 /** The keys `job/ID` that now belong to new jobs, each with the key under which its new job waits. */
@@ -47,14 +48,17 @@ export class Dealer {
     private readonly table: QueueTable,
   ) {}
 
-  /** The changes, with all that follows from them. They are noted in the table, so they have to be committed. */
+  /**
+   * Returns the changes together with all that follow from them. They are already indexed in the queue table, so the
+   * caller must commit them.
+   */
   settle(changes: readonly Change[], moment: Moment, { due = [], replaced }: Settlement): readonly Change[] {
     const draft = new Draft(this.space, this.table, changes);
     for (const [job, waiting] of replaced ?? []) this.forget(draft, job, waiting);
     for (const { key, after } of changes) if (after === null) this.forget(draft, key);
     this.movesLeft = MOVES_MAX;
     for (const queue of due) this.bringDue(draft, queue, moment);
-    // Workers must not stay idle while very many jobs fall due.
+    // Reset the budget, so that workers do not stay idle while very many jobs become due.
     if (this.table.isStrict) this.movesLeft = MOVES_MAX;
     for (const queue of new Set([...draft.queues, ...due])) {
       this.takeBack(draft, queue);
@@ -73,7 +77,10 @@ export class Dealer {
     return steps;
   }
 
-  /** A job was deleted or replaced: its other keys go, too, except for `kept`. If it runs, its worker is notified. */
+  /**
+   * Deletes the other keys of a deleted or replaced job, except for `kept`. If the job is running, its worker is
+   * notified.
+   */
   private forget(draft: Draft, key: string, kept?: string): void {
     const found = queueKeyOf(key);
     if (found?.kind !== 'job') return;
@@ -87,7 +94,7 @@ export class Dealer {
     draft.touch(`${prefix}worker/${worker}`);
   }
 
-  /** Delayed jobs whose time has come may begin, and finished jobs that were kept for long enough go. */
+  /** Promotes delayed jobs that are due, and deletes finished jobs whose retention has expired. */
   private bringDue(draft: Draft, queue: QueueIndex, { wallMs }: Moment): void {
     const { name, lists } = queue;
     const end = journalDigits(wallMs + 1);
@@ -107,7 +114,7 @@ export class Dealer {
     }
   }
 
-  /** The jobs of workers that are gone wait again. */
+  /** Requeues the jobs of workers that are gone. */
   private takeBack(draft: Draft, queue: QueueIndex): void {
     const { workers } = queue;
     for (let name = workers.gone.first; name !== undefined; name = workers.gone.first) {
@@ -115,7 +122,7 @@ export class Dealer {
       const ids = [...worker.jobs.keys()].sort();
       if (this.table.isStrict) {
         if (!this.mayMove()) return;
-        // All at once: whether a job ran alone can be seen only while the others are still there.
+        // Requeue them all at once: whether a job ran alone can be determined only while the others are still assigned.
         this.takeBackTogether(draft, queue, name, ids.slice(0, MOVES_MAX));
         continue;
       }
@@ -126,7 +133,7 @@ export class Dealer {
     }
   }
 
-  /** Only an attempt whose handler had started counts. */
+  /** An attempt counts only if its handler had started. */
   private takeBackTogether(draft: Draft, queue: QueueIndex, name: string, ids: readonly string[]): void {
     const prefix = prefixOf(queue.name);
     const { jobs, startedThrough, isOffline } = queue.workers.get(name) as Worker;
@@ -171,7 +178,7 @@ export class Dealer {
       if (next === undefined || !this.mayMove()) break;
       const { id, order, worker } = next;
       draft.delete(`${prefix}ready/${order}`);
-      // This key was written by hand: the job is gone, or somewhere else, too.
+      // This key was written by hand: the job does not exist, or is also in another state.
       if (queue.locationOf(id) !== undefined || !draft.has(`${prefix}job/${id}`)) continue;
       const place = Number(order.slice(-16));
       const rank = order.length > 16 ? { order } : {};
@@ -182,7 +189,7 @@ export class Dealer {
       draft.put(`${prefix}begun`, JSON.stringify(withBegun(limit, queue.begun, clusterMs, given)));
   }
 
-  /** The job waits at its old position, or behind all others if another one has that. */
+  /** Puts the job in the waiting list at its old position, or at the end if another job has that position. */
   private wait(draft: Draft, queue: QueueIndex, id: string, order: string): void {
     const numbers = new NewNumbers(this.journals, STATE);
     const free = freeOrder(queue, order, numbers);

@@ -1,4 +1,4 @@
-/** The changes of a revision that is in the making, as far as queues add to them. */
+/** The uncommitted changes of a revision, to which the queues add their own. */
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import type { KeySpace } from '../apply/key-space.js';
 import {
@@ -29,7 +29,7 @@ export class Draft {
     return [...this.changes.values()];
   }
 
-  /** The value that the key has after these changes. Null: it is absent, or larger than `bytesMax`. */
+  /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
   valueOf(key: string, bytesMax: number): Uint8Array | null {
     const change = this.changes.get(key);
     const stored = change === undefined ? this.space.lend(key) : change.after;
@@ -45,7 +45,7 @@ export class Draft {
   put(key: string, value: string | Uint8Array, lease = 0): void {
     const bytes = typeof value === 'string' ? Buffer.from(value) : value;
     const before = this.before(key);
-    // The key goes on counting for who wrote it. One that the state makes counts for nobody.
+    // The key still counts against its writer's quota. A key created by the state machine counts against none.
     const present = this.changes.get(key)?.after ?? before;
     const account = present === null ? 0 : accountOf(present);
     this.set({ key, before, after: this.space.recordOfPut(keyBytes(key), bytes, before, account, lease) });
@@ -55,9 +55,10 @@ export class Draft {
     this.set({ key, before: this.before(key), after: null });
   }
 
-  /** Changes nothing but the numbers of a key, so that watchers look at it again. */
+  /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
   touch(key: string): void {
-    // A name that comes from JSON may have characters that are no bytes. On disk it would stand for another key.
+    // A name that comes from JSON may contain characters that do not fit in a byte. On disk it would denote a different
+    // key.
     if (keyText(keyBytes(key)) !== key) return;
     const change = this.changes.get(key);
     const record = change === undefined ? this.space.lookup(key) : change.after;
@@ -69,7 +70,7 @@ export class Draft {
     return change === undefined ? this.space.before(key) : change.before;
   }
 
-  /** A key that comes and goes within the revision does not change. */
+  /** A key that is created and deleted within the revision does not count as changed. */
   private set(change: Change): void {
     if (change.before === null && change.after === null) this.changes.delete(change.key);
     else this.changes.set(change.key, change);

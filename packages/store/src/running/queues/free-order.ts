@@ -1,6 +1,6 @@
 /**
- * The place of a job that waits again: its old one, or one behind all others of its priority if somebody has written that
- * by hand, as `kvctl load` does. Returns an error if there is none.
+ * Finds the queue position for a requeued job: its old position or, if a client has written that one by hand (as `kvctl
+ * load` does), a position after all other jobs of the same priority. Returns an error if no position is free.
  */
 import { journalDigits } from '@kvd/protocol';
 import type { NewNumbers } from '../apply/journals.js';

@@ -1,12 +1,15 @@
-/** What the operations of transactions do to the keys of a job (JOBS.md, "Keys"). Pure. */
+/** Job state transitions: computes how transaction operations change the keys of a job (JOBS.md, "Keys"). Pure. */
 import { type Enqueue, jobPlace, type MoveJob, STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import type { JobLocation } from './queue-index.js';
 import { asText } from './queue-keys.js';
 
-/** A result is known for so long at least, also where the id is free at once. */
+/** A result is retained for at least this long, even if the job id becomes reusable immediately. */
 const RESULT_MS = 60_000;
 
-/** The fields of a job's record after its data. `addedMs` null: members of lower levels write none. */
+/**
+ * Returns the fields that follow the data in a job's record. A null `addedMs` is omitted, because members on a lower
+ * cluster version do not write it.
+ */
 export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: number | null): string {
   const { attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
   const fields = {
@@ -19,15 +22,15 @@ export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: numb
   return JSON.stringify(fields).slice(1, -1);
 }
 
-/** A key behind the prefix of the queue, and its value from now on. */
+/** A key relative to the queue's prefix, and its new value. */
 type KeyChange = readonly [key: string, value: Uint8Array | null];
 
-/** Where the job is, with the order that it gets if it waits again. */
+/** The job's location, with the position that it gets if it is requeued. */
 export interface MovedJob extends JobLocation {
-  /** Its attempts that have ended so far. */
+  /** The number of attempts that have ended so far. */
   readonly tries: number;
   readonly wallMs: number;
-  /** Does the slot have STRICT_QUEUES_LEVEL? */
+  /** True if the cluster version at the slot is at least STRICT_QUEUES_LEVEL. */
   readonly isStrict: boolean;
 }
 
@@ -69,7 +72,7 @@ export function changesOfMove(
 const OF_WORK = /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
 const OF_WORK_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started)\//;
 
-/** Is it a key that workers write while they do jobs? */
+/** True for the keys that workers write while they process jobs. */
 export function isOfWork(key: string, level: number): boolean {
   return OF_WORK.test(key) || (level >= STRICT_QUEUES_LEVEL && OF_WORK_WHEN_STRICT.test(key));
 }

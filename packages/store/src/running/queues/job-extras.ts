@@ -2,13 +2,13 @@
 import { type CrashRecord, stepKey } from '@kvd/protocol';
 
 export interface JobExtras {
-  /** Attempts that ended without finishing the job. Null: there is no key `tries`. */
+  /** The number of attempts that ended without finishing the job. Null if there is no `tries` key. */
   tries: number | null;
   crashes: CrashRecord | null;
   hasError: boolean;
   hasNotes: boolean;
   hasDone: boolean;
-  /** The size of each stored step in bytes, by its number. Null: there are none. */
+  /** The size in bytes of each stored step, by step number. Null if there are none. */
   steps: Map<number, number> | null;
 }
 
@@ -44,7 +44,7 @@ export class JobExtrasIndex {
     else this.byId.delete(id);
   }
 
-  /** `bytes` null: the step is deleted. */
+  /** A null `bytes` means that the step was deleted. */
   updateStep(id: string, number: number, bytes: number | null): void {
     const steps = this.of(id).steps ?? new Map<number, number>();
     if (bytes === null) steps.delete(number);
@@ -52,13 +52,13 @@ export class JobExtrasIndex {
     this.update(id, { steps: steps.size > 0 ? steps : null });
   }
 
-  /** Behind the prefix of the queue, in the order of their numbers. */
+  /** Returns the job's step keys, relative to the queue's prefix, ordered by step number. */
   stepKeysOf(id: string): readonly string[] {
     const numbers = [...(this.of(id).steps?.keys() ?? [])].sort((a, b) => a - b);
     return numbers.map((number) => stepKey(id, number));
   }
 
-  /** All of them, behind the prefix of the queue, in key order. */
+  /** Returns all of the job's accompanying keys, relative to the queue's prefix, in key order. */
   keysOf(id: string): readonly string[] {
     const extras = this.byId.get(id);
     if (extras === undefined) return [];

@@ -6,10 +6,12 @@ import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX } from '
 import { asBuffer } from '../../bytes/bytes.js';
 import type { QueueIndex } from './queue-index.js';
 
-/** A worker of 0.4.0 writes all that it got back into `notes`, so these may be there, out of date. */
+/**
+ * A 0.4.0 worker writes everything that it received back into `notes`, so stale copies of these fields may be there.
+ */
 const ADDED_MEMBERS = ['crashes', 'storedSteps', 'stepsOmitted'] as const;
 
-/** `valueOf` reads a key behind the prefix of the queue. The result is never larger than a value. */
+/** `valueOf` reads a key relative to the queue's prefix. The result never exceeds the maximum value size. */
 export function notesForWorker(
   queue: QueueIndex,
   id: string,

@@ -1,7 +1,7 @@
 /**
- * Answers requests for jobs from the keys and the table of queues.
+ * Serves job queries from the keys and the queue table.
  *
- * Rule: whatever the keys hold, a page can be encoded and fits into one message.
+ * Rule: whatever the keys contain, a page can be encoded and fits in one message.
  */
 import {
   JOB_PAGE_MAX,
@@ -25,10 +25,10 @@ import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
 const RESULT = ',"result":';
-/** One job by itself may have two values of the largest size. That leaves room in a message for the rest. */
+/** A single job may have two values of the maximum size. That leaves enough space in a message for the rest. */
 const JOB_BYTES_MAX = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
-/** Null: the request waits for a job that is not there yet. */
+/** Returns null if the request is a long poll that has nothing to return yet. */
 export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | null {
   const { of, name, after, limit } = request;
   const queue = model.queues.get(asText(request.queue));
@@ -43,7 +43,7 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
       const jobs = jobsOfWorker(worker, after, isTouched, reader);
       return jobs.length === 0 && !isTouched ? null : page(jobs, isTouched ? null : '');
     }
-    // A replica that is behind may not have its key yet.
+    // A lagging replica may not have the worker's key yet.
     return after > 0 && model.revision > after ? page([], WORKER_GONE) : null;
   }
   if (of === 'one') {
@@ -65,8 +65,8 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
 }
 
 /**
- * The jobs that a worker does not know yet, in the order in which they were dispatched. If it was touched, also the
- * others, without their contents. The worker asks for each job whose contents did not fit.
+ * Returns the jobs that a worker has not received yet, in dispatch order. If its key was touched, its other jobs are
+ * included too, without their contents. The worker separately requests each job whose contents did not fit.
  */
 function jobsOfWorker(worker: Worker, after: number, isTouched: boolean, reader: JobReader): StoredJob[] {
   const claims = [...worker.jobs].filter(([, claim]) => isTouched || claim > after);
@@ -100,7 +100,7 @@ class JobReader {
     return orderOf(a) < orderOf(b) ? -1 : 1;
   }
 
-  /** Null: there is no such job. */
+  /** Returns null if the job does not exist. */
   read(id: string, contents: Contents): StoredJob | null {
     const { queue } = this;
     const location = queue.locationOf(id);
@@ -121,7 +121,7 @@ class JobReader {
       ...this.outcome(id, location, valueIn),
     };
     if (bytesOf(job) <= JOB_BYTES_MAX) return job;
-    // What matters least is left out.
+    // Omit the least important fields.
     if (state === 'done') return { ...job, notes: EMPTY, error: EMPTY };
     return state === 'failed' ? { ...job, notes: EMPTY } : { ...job, error: EMPTY };
   }
@@ -159,7 +159,10 @@ class JobReader {
     }
   }
 
-  /** `key` is behind the prefix of the queue. Below STRICT_QUEUES_LEVEL, a schedule can add a job that is too large to send. */
+  /**
+   * `key` is relative to the queue's prefix. Below STRICT_QUEUES_LEVEL, a schedule can add a job that is too large to
+   * send.
+   */
   private valueOf(key: string): Uint8Array {
     const record = this.model.space.lookup(prefixOf(this.queue.name) + key);
     const value = record === null ? EMPTY : valueOf(record);

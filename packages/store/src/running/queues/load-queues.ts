@@ -1,4 +1,4 @@
-/** Makes the table of queues of the keys on disk. */
+/** Builds the queue table from the keys on disk. */
 import type { Done } from '@kvd/replica';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
 import { forEachPair, type OrderedStore } from '../../database/ordered-store.js';
@@ -9,7 +9,7 @@ import { QUEUES, queueKeyOf } from './queue-keys.js';
 import { QueueTable } from './queue-table.js';
 import { prefixEnd } from '@kvd/protocol';
 
-/** Errors: StoreError damaged, or the disk's. */
+/** Reports StoreError damaged, or a disk error, to `done`. */
 export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
   const table = new QueueTable();
   const prefix = generationPrefix(generation);
@@ -19,7 +19,7 @@ export function loadQueues(store: OrderedStore, generation: number, done: Done<Q
     ([diskKey, record]) => {
       const key = userKey(diskKey);
       const text = keyText(key);
-      // The table says nothing of what the jobs are.
+      // The table does not index the contents of jobs.
       if (queueKeyOf(text)?.kind === 'job') return;
       const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
       table.note(text, completed(keyBytes(text), checkRecord(key, record), read));

@@ -1,8 +1,8 @@
 /**
  * An in-memory index of the keys of one queue.
  *
- * Rule: it depends on the present keys alone, and not on the order in which they were written.
- * Why: a replica that has restarted rebuilds it from the keys, and must dispatch jobs exactly as the others do.
+ * Rule: the index depends only on the current keys, not on the order in which they were written.
+ * Why: a restarted replica rebuilds it from the keys, and must dispatch jobs exactly as the others do.
  */
 import { type JobState, journalDigits, type QueueLimit } from '@kvd/protocol';
 import { keyText } from '../../bytes/bytes.js';
@@ -31,11 +31,11 @@ import { WorkerPool } from './worker-pool.js';
 /** Where a job is. */
 export interface JobLocation {
   readonly state: JobState;
-  /** The key behind the prefix of the queue. */
+  /** The key, relative to the queue's prefix. */
   readonly key: string;
-  /** Its position in the order of the queue; empty: that is not known. */
+  /** The job's position in queue order. Empty if unknown. */
   readonly order: string;
-  /** Of a running job: when the attempt began. */
+  /** For a running job, when the attempt started. */
   readonly startMs?: number | undefined;
 }
 
@@ -51,7 +51,7 @@ export const TIME_DIGITS = journalDigits(0).length;
 /** Length of `later/TIME-`. */
 const LATER_LENGTH = 'later/'.length + TIME_DIGITS + 1;
 
-/** The two parts of an entry of a list: what it is sorted by, and the id. */
+/** Splits a list entry into its sort key and the id. */
 export function splitEntry(entry: string): readonly [position: string, id: string] {
   const at = entry.indexOf(' ');
   return [entry.slice(0, at), entry.slice(at + 1)];
@@ -77,7 +77,7 @@ export class QueueIndex {
   private readonly running = new Map<string, RunningRecord & JobLocation>();
   private readonly failed = new Map<string, string>();
   private readonly done = new Map<string, DoneRecord>();
-  /** The keys of `ready` and `later` by id. A job has one, unless others were written by hand. */
+  /** The `ready` and `later` keys by job id. A job has only one, unless others were written by hand. */
   private readonly waiting = new Map<string, string | SortedTexts>();
 
   constructor(readonly name: string) {}
@@ -99,7 +99,7 @@ export class QueueIndex {
     return { id, order, worker };
   }
 
-  /** Does the present or next attempt of the job have to run alone on its worker? */
+  /** True if the job's current or next attempt has to run alone on its worker. */
   isIsolated(id: string): boolean {
     const { crashes, tries } = this.extras.of(id);
     return crashes !== null && crashes.isolatedAttempt === (tries ?? 0) + 1;
@@ -127,12 +127,12 @@ export class QueueIndex {
     return this.workers.get(this.running.get(id)?.worker ?? '')?.jobs.get(id) ?? 0;
   }
 
-  /** Does no job wait at this position? */
+  /** True if no job is waiting at this position. */
   isFree(order: string): boolean {
     return this.lists.waiting.firstWith(`${order} `) === undefined;
   }
 
-  /** Is the job done, and its id free for another one? */
+  /** True if the job is done and its id can be reused. */
   isOver(id: string, wallMs: number): boolean {
     return (this.done.get(id)?.freeMs ?? Number.POSITIVE_INFINITY) <= wallMs;
   }
@@ -141,7 +141,7 @@ export class QueueIndex {
     return this.extras.has(id) || this.locationOf(id) !== undefined;
   }
 
-  /** The keys besides `job`, behind the prefix, that exist because of the job. */
+  /** Returns all of the job's keys except `job`, relative to the queue's prefix. */
   keysOf(id: string): readonly string[] {
     const waits = this.waiting.get(id) ?? [];
     return [
@@ -152,7 +152,7 @@ export class QueueIndex {
     ];
   }
 
-  /** Indexes the new record of the key `KIND/REST`. Null: the key is deleted. */
+  /** Indexes the new record of the key `KIND/REST`. A null record means that the key was deleted. */
   note(kind: string, rest: string, record: KvRecord | null): void {
     const exists = record !== null;
     const parsed = <T>(parse: (value: Uint8Array) => T): T | null => (exists ? parse(valueOf(record)) : null);

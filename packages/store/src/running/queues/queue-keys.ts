@@ -1,6 +1,6 @@
 /**
- * Splits and builds the keys below `kvd/queue/` (JOBS.md, "Keys"). Keys, queue names and job ids are held as text with one
- * character for each byte (bytes.ts).
+ * Parses and builds the keys under `kvd/queue/` (JOBS.md, "Keys"). Keys, queue names and job ids are held as key
+ * strings, with one character per byte (bytes.ts).
  */
 import { JOB_ID_BYTES_MAX, JOURNAL_NAME_BYTES_MAX } from '@kvd/protocol';
 import { keyBytes, keyText } from '../../bytes/bytes.js';
@@ -14,11 +14,11 @@ export interface QueueKey {
   readonly queue: string;
   readonly kind: string;
   readonly rest: string;
-  /** Is the kind followed by a slash? */
+  /** True if the kind is followed by a slash. */
   readonly hasRest: boolean;
 }
 
-/** Null: it is no key of a queue. */
+/** Returns null if the key does not belong to a queue. */
 export function queueKeyOf(key: string): QueueKey | null {
   if (!key.startsWith(QUEUES)) return null;
   const name = key.indexOf('/', QUEUES.length);
@@ -42,22 +42,22 @@ export function containsQueueKeys(deleted: Victims): boolean {
   return deleted.keys[deleted.placeOf(QUEUES)]?.startsWith(QUEUES) === true;
 }
 
-/** A name or an id as clients have it. */
+/** Converts a name or id from a key string to the form that clients use. */
 export function asName(text: string): string {
   return keyBytes(text).toString();
 }
 
-/** A name or an id as the state has it in memory. */
+/** Converts a name or id to the key string that the state holds in memory. */
 export function asText(name: string): string {
   return keyText(Buffer.from(name));
 }
 
-/** Could a command name this queue? Keys that are written by hand may have any bytes. */
+/** True if a command could name this queue. Keys written by hand may contain any bytes. */
 export function isQueueName(text: string): boolean {
   return text.length <= JOURNAL_NAME_BYTES_MAX && isPrintable(text);
 }
 
-/** Could a command name this job, worker or schedule? */
+/** True if a command could name this job, worker or schedule. */
 export function isId(text: string): boolean {
   return text.length <= JOB_ID_BYTES_MAX && isPrintable(text);
 }
@@ -65,12 +65,12 @@ export function isId(text: string): boolean {
 /** The time that scheduledJobId() appends has this many characters. */
 const SCHEDULED_SUFFIX_LENGTH = '@2000-01-01T00:00:00.000Z'.length;
 
-/** Could a command name the jobs of this schedule? */
+/** True if a command could name the jobs of this schedule. */
 export function isScheduleId(text: string): boolean {
   return text.length + SCHEDULED_SUFFIX_LENGTH <= JOB_ID_BYTES_MAX && isPrintable(text);
 }
 
-/** Is it UTF-8, not empty, and free of control characters? */
+/** True if the text is valid UTF-8, not empty, and free of control characters. */
 function isPrintable(text: string): boolean {
   if (/^[ -~]+$/.test(text)) return true;
   const name = asName(text);
@@ -79,7 +79,9 @@ function isPrintable(text: string): boolean {
 
 const STEP = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
 
-/** The inverse of stepKey(). `rest`: the key behind `step/`. Null: no step has this key. */
+/**
+ * The inverse of stepKey(). `rest` is the part of the key after `step/`. Returns null if it is not a valid step key.
+ */
 export function stepIn(rest: string): { readonly id: string; readonly number: number } | null {
   const [, escaped, digits] = STEP.exec(rest) ?? [];
   if (escaped === undefined) return null;

@@ -1,4 +1,4 @@
-/** The indexes of all queues. The table is not written to the disk: load-queues.ts builds it from the keys. */
+/** The indexes of all queues. The table is not persisted: load-queues.ts rebuilds it from the keys. */
 import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
 import { waitsFor } from '@kvd/replica';
 import type { Victims } from '../apply/victims.js';
@@ -8,19 +8,25 @@ import { asName, containsQueueKeys, prefixOf, type QueueKey, queueKeyOf } from '
 import { QueueTimers } from './queue-timers.js';
 import { isAlias, isMalformed, STRICT_KINDS } from './records.js';
 
-/** Changes of these keys end a job. */
+/** A change to a key of one of these kinds can end a job. */
 const ENDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
 
 export class QueueTable {
   readonly timers = new QueueTimers();
-  /** The workers that have got or lost jobs, and the jobs that may have ended (waitsFor). Null: nobody waits for any. */
+  /**
+   * The long polls to wake (waitsFor): workers that have gained or lost jobs, and jobs that may have ended. Null if no
+   * request is waiting.
+   */
   news: Set<string> | null = null;
   /**
    * True from STRICT_QUEUES_LEVEL on: malformed records are ignored, and STRICT_KINDS have their meaning. Below that,
    * every key is indexed exactly as 0.4.0 does it, because replicas of both releases apply the same log.
    */
   isStrict = true;
-  /** The keys whose meaning depends on `isStrict`. Null once it is true for good: a cluster version never falls. */
+  /**
+   * The keys whose meaning depends on `isStrict`. Null once that is permanently true, since the cluster version never
+   * decreases.
+   */
   private versioned: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
 
@@ -28,7 +34,7 @@ export class QueueTable {
     return this.queues.get(name);
   }
 
-  /** To be called before each slot is applied. Indexes the keys again whose meaning changes. */
+  /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   enterLevel(level: number, lookup: (key: string) => KvRecord | null): void {
     if (this.versioned === null) return;
     const isStrict = level >= STRICT_QUEUES_LEVEL;
@@ -44,7 +50,10 @@ export class QueueTable {
     if (isStrict) this.versioned = null;
   }
 
-  /** Indexes the new record of a key, which must have its value. Returns the queue; null: the key belongs to none. */
+  /**
+   * Indexes the new record of a key, which must include its value. Returns the key's queue, or null if it belongs to
+   * none.
+   */
   note(key: string, given: KvRecord | null): QueueIndex | null {
     const found = queueKeyOf(key);
     if (found === null) return null;
@@ -64,7 +73,7 @@ export class QueueTable {
     return queue;
   }
 
-  /** Notes the deletion of very many keys. */
+  /** Updates the indexes for a bulk deletion. */
   noteVictims(victims: Victims): void {
     if (containsQueueKeys(victims)) for (const key of victims.keys) this.note(key, null);
   }

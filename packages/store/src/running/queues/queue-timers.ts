@@ -1,8 +1,9 @@
 /**
- * Finds the queues that have work which no command will trigger: delayed jobs and schedules that are due, finished jobs that
- * expire, and moves that an earlier revision had no budget for. Only the leader asks, so nothing here affects apply.
+ * Queue timers. Finds the queues with work that no command will trigger: delayed jobs and schedules that are due,
+ * finished jobs that expire, and moves that an earlier revision had no budget for. Only the leader polls them, so
+ * nothing here affects apply.
  *
- * Rule: one round has a bounded cost, and queues with little to do never wait for those with much.
+ * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
 import { journalDigits, TENDED_MAX } from '@kvd/protocol';
@@ -14,13 +15,13 @@ import { type QueueIndex, splitEntry, TIME_DIGITS } from './queue-index.js';
 import { asName, isQueueName, isScheduleId, prefixOf } from './queue-keys.js';
 import type { SortedTexts } from './sorted-texts.js';
 
-// Costs are estimates, in units of one job that is moved.
+// Costs are estimates, in units of one job move.
 
 /** A queue that costs more is heavy. Each round serves one heavy queue, in round-robin order. */
 const LIGHT_COST_MAX = 64;
-/** For all light queues of a round together. */
+/** The budget for all light queues in a round. */
 const ROUND_COST_MAX = 2_048;
-/** For the schedules of one queue in a round. The first one always runs. */
+/** The budget for one queue's schedules in a round. The first schedule always runs. */
 const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
 const BYTES_PER_UNIT = 1_024;
@@ -32,7 +33,7 @@ interface Keys {
 }
 
 export class QueueTimers {
-  /** The earliest time at which each queue may have work, with the queue that was served longest ago first. */
+  /** The earliest time at which each queue may have work, ordered with the least recently served queue first. */
   private readonly dueMs = new Map<QueueIndex, number>();
   private readonly changed = new Set<QueueIndex>();
 
@@ -85,7 +86,7 @@ function earliestWorkMs(queue: QueueIndex): number {
   return Math.min(timeOf(lists.delayed), timeOf(lists.done), timeOf(nextRuns));
 }
 
-/** About how many jobs can be moved now. Counts no further than it takes to know that the queue is heavy. */
+/** Estimates how many jobs can be moved now. Stops counting once the queue is known to be heavy. */
 function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: Moment): number {
   const { lists, workers, limit, begun } = queue;
   const end = journalDigits(wallMs + 1);
@@ -129,8 +130,8 @@ function dueRuns(
 }
 
 /**
- * Is the only work here a delayed job of release 0.3.0, for which no newer worker waits? Then it stays where that release
- * left it, so that an upgrade by itself changes no key.
+ * True if the queue's only work is a delayed job from release 0.3.0 and no newer worker is waiting for it. The job then
+ * stays where that release left it, so that an upgrade alone changes no key.
  */
 function isLeftByOldRelease({ name, lists, workers }: QueueIndex, keys: Keys): boolean {
   const { first } = lists.delayed;

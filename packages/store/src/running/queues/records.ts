@@ -30,15 +30,15 @@ export interface RunningRecord {
 }
 
 export interface DoneRecord {
-  /** The job and its result are kept until then. */
+  /** The job and its result are retained until this time. */
   readonly untilMs: number;
-  /** From then on, another job may have the id. */
+  /** The id can be reused from this time on. */
   readonly freeMs: number;
 }
 
 export interface ScheduleRecord {
   readonly timetable: Timetable;
-  /** When it adds the next job; 0: the leader has not computed that yet; null: never. */
+  /** When the schedule adds its next job. 0 if the leader has not computed that yet, and null if it never will. */
   readonly nextMs: number | null;
   /** The time of the latest run. */
   readonly lastMs: number | undefined;
@@ -57,25 +57,28 @@ type Fields = Readonly<Record<string, unknown>>;
 
 const ORDER = /^(?:[+:]\d{6}-)?\d{16}$/;
 const TIME_AND_ORDER = /^\d{16}-(?:[+:]\d{6}-)?\d{16}$/;
-/** Only the state writes `done`, so it always begins like this. The result behind it may be large, and is not read. */
+/**
+ * Only the state machine writes `done`, so it always begins like this. The result that follows may be large, and is not
+ * read.
+ */
 const DONE_HEAD = /^\{"untilMs":(\d{1,16}),"keepMs":(\d{1,16}),"endMs":(\d{1,16})/;
 const DONE_HEAD_BYTES = 96;
-/** The fields that the state writes behind the data of a job take no more. */
+/** An upper bound on the size of the fields that the state machine writes after a job's data. */
 const JOB_TAIL_BYTES = 128;
 
-/** Is it the rest of a key `ready/ORDER` or `later/TIME-ORDER`? */
+/** True if `rest` is a valid suffix for a key `ready/ORDER` or `later/TIME-ORDER`. */
 export function isWaitingPosition(kind: 'ready' | 'later', rest: string): boolean {
   return (kind === 'ready' ? ORDER : TIME_AND_ORDER).test(rest);
 }
 
-/** The fields of a JSON object. None if the value is anything else. */
+/** Returns the fields of a JSON object, or no fields if the value is anything else. */
 export function fieldsIn(value: Uint8Array | null): Fields {
   if (value === null || value.length === 0) return {};
   const json = parseRecordJson(asBuffer(value).toString());
   return typeof json === 'object' && json !== null ? (json as Fields) : {};
 }
 
-/** A field that is a whole number from 0. Undefined if it is anything else. */
+/** Returns the field if it is a non-negative integer, otherwise undefined. */
 export function wholeIn(field: unknown): number | undefined {
   return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
 }
@@ -87,12 +90,12 @@ export function parseRunning(value: Uint8Array): RunningRecord | null {
   return typeof worker === 'string' && order !== '' ? { worker, order, startMs: wholeIn(startMs) } : null;
 }
 
-/** The position in the order of the queue that the job gets back when it is retried. */
+/** Returns the queue position that the job gets back when it is retried. */
 export function parseFailed(value: Uint8Array): string {
   return orderIn(fieldsIn(value)) || journalDigits(0);
 }
 
-/** Clients of 0.3.0 write the number alone. */
+/** Clients of 0.3.0 write only the number. */
 function orderIn({ order, place }: Fields): string {
   if (typeof order === 'string' && ORDER.test(order)) return order;
   const number = wholeIn(place);
@@ -105,7 +108,7 @@ export function parseDone(value: Uint8Array): DoneRecord | null {
   return { untilMs: Number(until), freeMs: keep === '0' ? 0 : Number(end) + Number(keep) };
 }
 
-/** A decimal number, as `tries` and `started` hold it. Anything else counts as 0. */
+/** Parses a decimal number, as stored in `tries` and `started`. Anything else counts as 0. */
 export function parseCount(value: Uint8Array): number {
   return wholeIn(Number(asBuffer(value).toString())) ?? 0;
 }
@@ -119,7 +122,7 @@ export function parseCrashes(value: Uint8Array): CrashRecord {
   };
 }
 
-/** The `attempts` of a job, from the fields behind its data. The data itself stays opaque. */
+/** Reads a job's `attempts` from the fields after its data. The data itself stays opaque. */
 export function parseAttempts(job: Uint8Array): number {
   const tail = asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
   const at = tail.lastIndexOf('"attempts":');
@@ -128,7 +131,7 @@ export function parseAttempts(job: Uint8Array): number {
   );
 }
 
-/** How many jobs a worker takes at a time. */
+/** Returns a worker's concurrency: the number of jobs it runs at a time. */
 export function parseWorker(value: Uint8Array): number {
   return Math.min(wholeIn(fieldsIn(value)['room']) ?? 0, JOB_ROOM_MAX);
 }
@@ -175,7 +178,7 @@ function timetableIn({ cron, timeZone, everyMs }: Fields): Timetable | null {
   return every > 0 && every <= JOB_DELAY_MS_MAX ? { everyMs: every } : null;
 }
 
-/** Could `enqueue` have these options? */
+/** True if these options would be valid for `enqueue`. */
 function areInRange({
   attempts,
   priority,
@@ -194,16 +197,16 @@ function areInRange({
 
 /** The kinds of key that have a meaning only from STRICT_QUEUES_LEVEL on. */
 export const STRICT_KINDS: ReadonlySet<string> = new Set(['crashes', 'offline', 'started', 'step']);
-/** The kinds of which a queue has one key, with no slash behind it. */
+/** The kinds that have a single key per queue, without a trailing slash. */
 const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun']);
 
-/** Does the key differ from a proper one only by the slash behind its kind, as `paused/` or `running` do? */
+/** True if the key differs from a valid one only by the slash after its kind, as `paused/` and `running` do. */
 export function isAlias({ kind, rest, hasRest }: QueueKey): boolean {
   return rest === '' && hasRest === SINGLE_KINDS.has(kind);
 }
 
 /**
- * Is this a record that no client of kvd writes, and that could make the state exceed a limit? From STRICT_QUEUES_LEVEL
+ * True for a record that no kvd client writes and that could make the state exceed a limit. From STRICT_QUEUES_LEVEL
  * on, the queue treats such a key as absent.
  */
 export function isMalformed(key: QueueKey, value: Uint8Array): boolean {

@@ -1,8 +1,9 @@
 /**
- * What a schedule does when its time has come: it adds a job, once for each time, and gets its next time from the leader.
+ * Runs recurring job schedules (cron or interval). When a schedule is due, it adds a job, once per scheduled time, and
+ * advances to the next time that the leader computed.
  *
- * Rule: a time counts only if the schedule still waits for it.
- * Why: two leaders may propose the same one.
+ * Rule: a run takes effect only if its time is still the schedule's next run time.
+ * Why: two leaders may propose the same run.
  */
 import {
   canonicalJson,
@@ -22,17 +23,20 @@ import type { QueueIndex } from './queue-index.js';
 import { asText, prefixOf } from './queue-keys.js';
 import type { QueueTable } from './queue-table.js';
 
-/** One time of a schedule. */
+/** One run of a schedule. */
 export interface ScheduledRun {
-  /** Null: only the next time is stored, because the schedule is new or its last job still waits in a paused queue. */
+  /**
+   * Null if only the next run time is stored, because the schedule is new or its last job is still waiting in a paused
+   * queue.
+   */
   readonly job: Enqueue | null;
-  /** The accounts of the keys `schedule/ID` and `scheduled/ID`. */
+  /** The quota accounts of the keys `schedule/ID` and `scheduled/ID`. */
   readonly accounts: readonly [schedule: number, data: number];
-  /** The put that stores the next time. `skipped`: why the job was not added. */
+  /** Returns the put that stores the next run time. `skipped` is the reason why the job was not added. */
   advance(skipped?: SkipReason): TxnOperation;
 }
 
-/** Null: the schedule does not wait for this time. */
+/** Returns null if the schedule is not due at this time. */
 export function runOf(
   { queue: name, id, atMs, nextMs }: ScheduleTime,
   table: QueueTable,
@@ -71,12 +75,12 @@ export function runOf(
   return { job: isRun ? job : null, accounts, advance };
 }
 
-/** Would the job's record exceed the limit of a value? Only data that was written by hand does. */
+/** True if the job's record would exceed the value size limit. That happens only with data written by hand. */
 export function isTooLarge({ data }: Enqueue): boolean {
   return data.length > JOB_DATA_BYTES_MAX;
 }
 
-/** After a pause one run is wanted, and not all that were missed. */
+/** After a pause the schedule should run once, not once for every missed time. */
 function isHeldUp(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
   return queue.isPaused && queue.locationOf(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }

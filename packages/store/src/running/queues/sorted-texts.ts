@@ -1,11 +1,14 @@
-/** Texts in order. Adding and removing costs little among a hundred thousand, because they lie in short lists. */
+/**
+ * A sorted set of strings. They are stored in short lists, so insertion and removal stay cheap even with a hundred
+ * thousand.
+ */
 import { placeIn } from '../../bytes/bytes.js';
 
 const LIST_MAX = 1_024;
 
 export class SortedTexts {
   size = 0;
-  /** No list is empty. All texts of a list come before those of the next one. */
+  /** No list is empty. All strings in a list sort before those in the next one. */
   private readonly lists: string[][] = [];
 
   static of(...texts: readonly string[]): SortedTexts {
@@ -18,7 +21,7 @@ export class SortedTexts {
     return this.lists[0]?.[0];
   }
 
-  /** Does nothing if the text is there. */
+  /** Does nothing if the string is already in the set. */
   add(text: string): void {
     const at = Math.min(this.listOf(text), Math.max(0, this.lists.length - 1));
     const list = (this.lists[at] ??= []);
@@ -40,7 +43,7 @@ export class SortedTexts {
     if (list.length === 0) this.lists.splice(at, 1);
   }
 
-  /** The texts that are not below `text`, in order. They must not change meanwhile. */
+  /** Yields the strings greater than or equal to `text`, in order. The set must not change during the iteration. */
   *from(text: string): Generator<string, void, void> {
     const first = this.listOf(text);
     for (let at = first; at < this.lists.length; at += 1) {
@@ -49,13 +52,13 @@ export class SortedTexts {
     }
   }
 
-  /** The first text that begins so. */
+  /** Returns the first string with this prefix. */
   firstWith(beginning: string): string | undefined {
     const [found] = this.from(beginning);
     return found?.startsWith(beginning) === true ? found : undefined;
   }
 
-  /** The index of the first list whose last text is not below `text`. */
+  /** Returns the index of the first list whose last string is greater than or equal to `text`. */
   private listOf(text: string): number {
     let [low, high] = [0, this.lists.length];
     while (low < high) {

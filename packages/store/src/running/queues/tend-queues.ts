@@ -1,4 +1,4 @@
-/** Applies the leader's command `tend-queues`: runs the schedules that are due, and fires the timers of queues. */
+/** Applies the leader's `tend-queues` command: runs the schedules that are due, and fires the queue timers. */
 import {
   type Command,
   type CommandResult,
@@ -26,7 +26,7 @@ export interface TendContext {
   readonly wallMs: number;
   /** The context for one transaction. */
   txnCall(): TxnCall;
-  /** Makes a revision of the changes and of what follows from them, unless nothing changes. */
+  /** Commits the changes, and those that follow from them, as one revision, unless nothing changes. */
   commit(changes: readonly Change[], settlement: Settlement): void;
 }
 
@@ -34,7 +34,7 @@ export function tendQueues(command: TendCommand, context: TendContext): CommandR
   const { space, queues, wallMs } = context;
   const due = () => command.queues.flatMap((name) => queues.get(asText(name)) ?? []);
   if (queues.isStrict) {
-    // Each run is a revision of its own, so that one that fails holds up no other.
+    // Each run is its own revision, so that a failing run does not block the others.
     for (const time of command.times) {
       const run = runOf(time, queues, space, wallMs);
       if (run !== null) runSchedule(run, context);
@@ -55,7 +55,9 @@ export function tendQueues(command: TendCommand, context: TendContext): CommandR
   return DONE;
 }
 
-/** The schedule always moves on to its next time. If its job cannot be added, its record says why. */
+/**
+ * The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record.
+ */
 function runSchedule(run: ScheduledRun, context: TendContext): void {
   const skipped = run.job === null ? undefined : addJob(run, run.job, context);
   if (skipped === null) return;
@@ -64,7 +66,10 @@ function runSchedule(run: ScheduledRun, context: TendContext): void {
   if (!isFailure(done)) context.commit(done.changes as readonly Change[], {});
 }
 
-/** Adds the job and advances the schedule in one revision. Returns why it did neither, or null. */
+/**
+ * Adds the job and advances the schedule in one revision. Returns null on success, otherwise the reason why it did
+ * neither.
+ */
 function addJob(
   run: ScheduledRun,
   job: NonNullable<ScheduledRun['job']>,
@@ -90,8 +95,8 @@ function addJob(
 }
 
 /**
- * The jobs count for the token that wrote the schedule. If another token has written its data since, one with a quota is
- * preferred: neither may escape its quota through a schedule of the other.
+ * Jobs count against the quota of the token that wrote the schedule. If another token has written its data since, a
+ * token with a quota is preferred, so that neither can evade its quota through the other's schedule.
  */
 function payingAccount({ accounts }: ScheduledRun, rights: RightsTable): number {
   const hasQuota = (account: number): boolean => {

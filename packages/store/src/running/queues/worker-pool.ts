@@ -1,20 +1,23 @@
-/** The workers of one queue: which jobs each one has, which can take another one, and which are gone. */
+/** The workers of one queue: the jobs assigned to each, which workers can take another job, and which are gone. */
 import { SortedTexts } from './sorted-texts.js';
 
 export interface Worker {
-  /** False: its key is gone, or belongs to no lease. */
+  /** False if the worker's key is gone or is not attached to a lease. */
   isThere: boolean;
-  /** How many jobs it takes at a time. */
+  /** The worker's concurrency: the number of jobs it runs at a time. */
   room: number;
   /** `modRevision` of its key. It changes when the worker has lost a job. */
   touched: number;
-  /** True: its connection has closed, and it has not come back. */
+  /** True if its connection has closed and it has not reconnected. */
   isOffline: boolean;
-  /** It has started the handlers of its jobs up to this claim. Null: it does not report that, so all count as started. */
+  /**
+   * The worker has started the handlers of its jobs up to this claim. Null if it does not report this, in which case
+   * all count as started.
+   */
   startedThrough: number | null;
-  /** The claims by the ids of its jobs. */
+  /** The claims of its jobs, by job id. */
   readonly jobs: Map<string, number>;
-  /** Its entry in `available`; empty: it has none. */
+  /** Its entry in `available`, or an empty string if it has none. */
   entry: string;
 }
 
@@ -28,7 +31,7 @@ export class WorkerPool {
   private readonly available = new SortedTexts();
   private readonly workers = new Map<string, Worker>();
 
-  /** @param isIsolated does the job have to run alone on its worker? */
+  /** @param isIsolated returns true if the job has to run alone on its worker */
   constructor(private readonly isIsolated: (id: string) => boolean) {}
 
   get size(): number {

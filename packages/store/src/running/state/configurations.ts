@@ -1,4 +1,4 @@
-/** The configurations that a state keeps (S9): the one in force for the next slot, and every later one. */
+/** The membership configurations that a state retains (S9): the one in effect for the next slot, and all later ones. */
 import { type Configuration, type ConfigurationAt, levelOf, type Slot } from '@kvd/paxos';
 
 /** Adds the configuration chosen in `slot`. One that does not replace the latest is a no-op (S11). */
@@ -11,7 +11,7 @@ export function addConfiguration(
   return configuration.replaces === latest ? [...list, { slot, configuration }] : list;
 }
 
-/** The level in force at `slot`. The list may be the one before that slot or after it. */
+/** Returns the cluster version in effect at `slot`. The list may be from before or after that slot was applied. */
 export function levelAt(list: readonly ConfigurationAt[], slot: Slot): number {
   const alpha = list[0]?.configuration.alpha ?? 1;
   const inForce = list.findLast((each) => each.slot <= slot - alpha) ?? list[0];
@@ -25,7 +25,7 @@ export function trimConfigurations(
 ): readonly ConfigurationAt[] {
   if (list.length < 2) return list;
   const alpha = list[0]?.configuration.alpha ?? 1;
-  // In force for slot s is the last one chosen at or below s - alpha.
+  // The configuration in effect for slot s is the last one chosen at or below s - alpha.
   const inForce = list.findLastIndex(({ slot }) => slot <= appliedThrough + 1 - alpha);
   return inForce > 0 ? list.slice(inForce) : list;
 }

@@ -4,7 +4,7 @@ import { keyText } from '../../bytes/bytes.js';
 import type { KeyRange } from '../../database/ordered-store.js';
 import { generationPrefix, KIND_KEY, kindRange, kvKey } from './state-records.js';
 
-/** Keys k, as text, with from <= k < to. An empty `to` means no upper bound. */
+/** The key strings k with from <= k < to. An empty `to` means no upper bound. */
 export interface TextRange {
   readonly from: string;
   readonly to: string;
@@ -24,7 +24,7 @@ export function diskRange(generation: number, { from, to }: TextRange): KeyRange
   return { gte: kvKey(prefix, from), lt: to === '' ? end : kvKey(prefix, to) };
 }
 
-/** A scan of all keys as they are here and now. Others are made of it. */
+/** A local scan of all keys at the current revision. Other scan requests are derived from it. */
 export const PLAIN_SCAN: ScanRequest = {
   type: 'scan',
   timeoutMs: 0,

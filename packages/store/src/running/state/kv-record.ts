@@ -1,26 +1,26 @@
 /**
- * The record of a key. It contains a small value:
+ * The binary format of a key's record. A small value is stored inline:
  *
  *     1 | hash (8) | createRevision (8) | modRevision (8) | version (8) | lease (8) | value
  *
- * A large value is stored apart, under a key of its own (state-records.ts). So it is written only once,
- * although its record is written again when it becomes an earlier version. The rest of the record is called a
- * **stub**. In memory the stub and the value's record follow each other:
+ * A large value is stored separately (out of line), under its own key (state-records.ts). It is therefore written only
+ * once, even though its record is written again when it becomes an earlier version. The rest of the record is called a
+ * **stub**. In memory, the stub and the value's record are contiguous:
  *
  *     2 | hash .. lease, as above | length of the value (4) |  1 | check of the value (4)   | value
  *     `------------------------------ stub ------------------------------------------------'
  *                                                              `-------- the value's record ----'
  *
- * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's **account**, the
- * lowest bits first (accounts.ts). It is 0 in all records from below QUOTAS_LEVEL.
+ * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's quota **account**,
+ * lowest bits first (accounts.ts). It is 0 in all records written below QUOTAS_LEVEL.
  *
- * The check is the CRC-32 of the value, mixed with its length. The hash covers key, numbers and value,
- * wherever the value is stored. It is the record's part of the content hash, and its checksum on disk. It
- * notices every burst of up to 32 flipped bits in key or value.
+ * The check is the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and the value,
+ * wherever the value is stored. It is the record's contribution to the content hash, and its on-disk checksum. It
+ * detects any burst of up to 32 flipped bits in the key or the value.
  *
- * Known weakness: it does not notice the same bits flipped in both, at the same distance from their ends. One
- * flipped bit can do that where LevelDB compressed text that key and value share. The checksums of its tables
- * show such a bit (table-check.ts).
+ * Known weakness: it does not detect the same bits being flipped in both, at the same distance from their ends. A
+ * single flipped bit can cause that where LevelDB has compressed text that the key and the value share. The checksums
+ * of LevelDB's tables detect such a bit (table-check.ts).
  */
 import { crc32 } from 'node:zlib';
 import { type Entry, type LeaseId, leaseNumber } from '@kvd/protocol';
@@ -39,28 +39,28 @@ const VERSION = 25;
 const LEASE = 33;
 const VALUE = 41;
 const LENGTH = 41;
-/** Offset of the value's own record, if the value is stored apart. */
+/** The offset of the value's own record, if the value is stored separately. */
 const VALUE_RECORD = 45;
 const VALUE_FORMAT = 1;
 const CHECK = 46;
 const STUB_BYTES = 50;
-/** The bits of a number's first word: those that belong to it, and the others. */
+/** The bits in a number's high word: those that belong to the number, and the spare ones. */
 const HIGH_BITS = 21;
 const SPARE_BITS = 32 - HIGH_BITS;
 const NO_VALUE = new Uint8Array(0);
 
 /**
- * Values of this size or more are stored apart. For smaller ones, a second read from disk costs more than
- * writing the value twice.
+ * Values of this size or larger are stored separately. For smaller ones, a second disk read costs more than writing the
+ * value twice.
  */
 export const DEFAULT_APART_BYTES = 512;
 
-/** The bytes of a record. They never change. */
+/** The bytes of a record, which are immutable. */
 export type KvRecord = Buffer;
 
-/** A change of one key. `after` is null if the key is deleted. */
+/** A change to one key. `after` is null if the key is deleted. */
 export interface Change {
-  /** The key as text. */
+  /** The key, as a key string. */
   readonly key: string;
   readonly before: KvRecord | null;
   readonly after: KvRecord | null;
@@ -69,13 +69,13 @@ export interface Change {
 interface PutNumbers {
   readonly revision: number;
   readonly lease: LeaseName;
-  /** As DEFAULT_APART_BYTES; at least 1. */
+  /** See `DEFAULT_APART_BYTES`. At least 1. */
   readonly apartBytes: number;
   /** Below 2^32. */
   readonly account?: number;
 }
 
-/** The record after a put; `before` is the record that the key had. */
+/** Builds the record that results from a put. `before` is the key's previous record. */
 export function putRecord(
   key: Uint8Array,
   value: Uint8Array,
@@ -125,7 +125,7 @@ export const accountOf = (record: KvRecord): number =>
 export const hashA = (record: KvRecord): number => record.readUInt32BE(HASH_A);
 export const hashB = (record: KvRecord): number => record.readUInt32BE(HASH_B);
 
-/** The entry for clients; with `keysOnly` without its value. */
+/** Builds the entry that clients see. With `keysOnly`, the value is omitted. */
 export function entryOf(key: Uint8Array, record: KvRecord, keysOnly = false): Entry {
   const entry = {
     key,
@@ -144,7 +144,9 @@ export const leaseOf = (record: KvRecord): LeaseId => readLease(record, LEASE);
 /** The record must not be a stub. */
 export const valueOf = (record: KvRecord): Buffer => record.subarray(isApart(record) ? STUB_BYTES : VALUE);
 
-/** Where the value begins in a record from disk. Null: it is stored apart. The record may be damaged. */
+/**
+ * The offset of the value in a record read from disk, or null if it is stored separately. The record may be corrupt.
+ */
 export const valueStart = (record: Buffer): number | null => (isApart(record) ? null : VALUE);
 
 /** Size of record and value, wherever the value is stored. The same on all replicas. */
@@ -154,20 +156,20 @@ export function sizeOf(record: KvRecord): number {
 
 export const valueLengthOf = (record: KvRecord): number => sizeOf(record) - VALUE;
 
-/** True if the value is stored apart on disk. */
+/** True if the value is stored separately on disk. */
 export const isApart = (record: KvRecord): boolean => record[0] === APART;
 
-/** True if the value is missing in these bytes and has to be read. */
+/** True if these bytes lack the value, so that it has to be read. */
 export const isStub = (record: KvRecord): boolean => isApart(record) && record.length === STUB_BYTES;
 
 /** The part that is written under the record's own key. Shares the bytes. */
 export const storedOf = (record: KvRecord): KvRecord =>
   isApart(record) ? record.subarray(0, STUB_BYTES) : record;
 
-/** The value's own record, if the value is stored apart. Shares the bytes. */
+/** The value's own record, if the value is stored separately. Shares the bytes. */
 export const valueRecordOf = (record: KvRecord): Buffer => record.subarray(VALUE_RECORD);
 
-/** The check in a value's record, and below in the stub that belongs to it. */
+/** Read the check from a value's record and, below, from the corresponding stub. */
 export const checkOfValueRecord = (record: Buffer): number => record.readUInt32BE(CHECK - VALUE_RECORD);
 export const checkOfStub = (stub: KvRecord): number => stub.readUInt32BE(CHECK);
 
@@ -192,7 +194,7 @@ export function joinRecord(key: Uint8Array, stub: KvRecord, valueRecord: Buffer)
   return Buffer.concat([stub.subarray(0, VALUE_RECORD), valueRecord]);
 }
 
-/** The record with its value in it, for one that was stored apart. */
+/** Converts a record whose value is stored separately to one with the value inline. */
 export function inlineRecord(record: KvRecord): KvRecord {
   if (!isApart(record)) return record;
   const inline = Buffer.concat([record.subarray(0, VALUE), valueOf(record)]);
@@ -233,8 +235,8 @@ function writeHash(record: Buffer, keyCrc: number, valueCrc: number): void {
   record.writeUInt32BE(b >>> 0, HASH_B);
 }
 
-// A lease in keys and records: eight bytes that hold its whole id of up to 63 bits. Everything else knows the
-// lease by its number, which follows from the id (leaseNumber).
+// The encoding of a lease in keys and records: eight bytes that hold its full id of up to 63 bits. All other code
+// identifies the lease by its number, which is derived from the id (leaseNumber).
 
 export interface LeaseName {
   readonly id: LeaseId;
@@ -242,7 +244,7 @@ export interface LeaseName {
   readonly leaseId?: bigint;
 }
 
-/** High words from here on belong to ids above 2^53 - 1. */
+/** A high word at or above this value belongs to an id above 2^53 - 1. */
 const LONG_FROM = 2 ** HIGH_BITS;
 
 export function leaseName(id: bigint): LeaseName {

@@ -4,34 +4,36 @@ import { DEFAULT_APART_BYTES } from './kv-record.js';
 export interface KvStateOptions {
   /** Size of the cache of records that are on disk (record-cache.ts). */
   readonly cacheBytes: number;
-  /** Values of this size or more are stored apart (kv-record.ts); at least 1. Replicas may differ. */
+  /** Values of this size or larger are stored separately (kv-record.ts). At least 1. May differ between replicas. */
   readonly apartBytes: number;
-  /** From this many keys on, those of a range or a lease are deleted together (victims.ts). Default: 256. */
+  /** The keys of a range or a lease are deleted in bulk (victims.ts) if there are at least this many. Default: 256. */
   readonly togetherKeys?: number;
-  /** Revisions in a span of the history (version-spans.ts). Must never change for a directory. */
+  /** The number of revisions in a history span (version-spans.ts). Must never change for a data directory. */
   readonly spanRevisions: number;
   /**
-   * Where new versions of the past are written. `one-order` is what directories older than the first release
-   * have (identity-file.ts); tests and the simulator use it.
+   * Where superseded versions are written. `one-order` is the layout of data directories older than the first release
+   * (identity-file.ts); tests and the simulator use it.
    */
   readonly versions: 'spans' | 'one-order';
-  /** False for a scratch copy, whose past nobody reads. Default: true. */
+  /** False for a scratch copy whose history is never read. Default: true. */
   readonly keepsHistory?: boolean;
-  /** How many events a read of the history backwards reads before it asks its keys. Default: 4096. */
+  /** The number of events that a backward history read scans before it switches to a lookup by key. Default: 4096. */
   readonly nearEvents?: number;
-  /** How many keys a page of a count covers at most, or a few thousand more. Default: 250,000. */
+  /**
+   * The maximum number of keys that one page of a count covers; it may be exceeded by a few thousand. Default: 250,000.
+   */
   readonly countedKeys?: number;
-  /** The highest level understood. Default: LEVEL. The simulator plays older programs with it. */
+  /** The highest supported cluster version. Default: LEVEL. The simulator uses it to emulate older releases. */
   readonly level?: number;
   /**
-   * Only for `kvctl recover`, never for a replica: true where a request for an outcome stands in for a skipped command.
-   * The stored error then says that the command was skipped.
+   * Only for `kvctl recover`, never for a replica. Returns true where an outcome query is a placeholder for a skipped
+   * command. The stored error then states that the command was skipped.
    */
   readonly isSkipped?: (slot: number, index: number) => boolean;
 }
 
 export const DEFAULT_STATE_OPTIONS: KvStateOptions = {
-  // Room for a million records of 100 B. LevelDB takes fifty times as long to read one. Memory is taken only
+  // Enough for a million 100-byte records. Reading one from LevelDB takes fifty times as long. Memory is allocated only
   // when it is needed.
   cacheBytes: 192 * 1024 * 1024,
   apartBytes: DEFAULT_APART_BYTES,

@@ -1,9 +1,10 @@
 /**
- * The key-value state machine. Slots are applied in memory (apply/model.ts); this class decides when changes
- * are written to the disk, and loads them again.
+ * The key-value state machine. Slots are applied in memory (apply/model.ts); this class decides when changes are
+ * flushed to disk, and loads them again.
  *
- * The disk moves from the end of one slot to the end of a later one, in one synced batch, or to a snapshot.
- * It must never hold a part of a slot, and nothing may be applied after an apply that failed half way.
+ * The on-disk state advances from the end of one slot to the end of a later one in a single synced batch, or is
+ * replaced by a snapshot. It must never contain a partial slot, and nothing may be applied after an apply that failed
+ * midway.
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import {
@@ -110,15 +111,15 @@ export class KvState implements StateMachine {
   /** The head that was written last. */
   private diskHead: StateHead;
   private compacting = false;
-  /** Up to these revisions there is nothing to remove from the disk: of all keys, and of those of programs. */
+  /** The revisions up to which nothing is left to remove from disk: for all keys, and for the system keyspace. */
   private compacted = NOT_COMPACTED;
   private watched = false;
   private frozen: FrozenState | null = null;
-  /** Why nothing can be flushed before a reload. */
+  /** The error that prevents flushing until a reload. */
   private poison: Error | null = null;
-  /** Why nothing can be applied or flushed before a reload: memory may hold a part of a slot. */
+  /** The error that prevents applying and flushing until a reload, because memory may hold a partial slot. */
   private broken: Error | null = null;
-  /** Increased when the whole state is replaced. An install that began before is void. */
+  /** Incremented when the whole state is replaced. This invalidates any install that began earlier. */
   private epoch = 0;
 
   constructor(
@@ -171,7 +172,7 @@ export class KvState implements StateMachine {
     return this.model.runningHash.toString();
   }
 
-  /** How many keys there are now. */
+  /** The current number of keys. */
   get keys(): number {
     return this.model.space.keys;
   }
@@ -214,7 +215,7 @@ export class KvState implements StateMachine {
     this.preparation.foresee(this.model, command, done);
   }
 
-  /** @param lastRevision leaves out the commands after the one that made this revision. Replicas never do. */
+  /** @param lastRevision skips the commands after the one that created this revision. Replicas never pass it. */
   apply(slot: Slot, value: Value, lastRevision?: Revision): readonly CommandResult[] {
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
@@ -223,7 +224,7 @@ export class KvState implements StateMachine {
     try {
       return this.model.apply(slot, value, batch, ranges, lastRevision);
     } catch (thrown) {
-      // A record is damaged, or apply has a bug. The slot may be applied in part, so it must not be flushed.
+      // A record is corrupt, or apply has a bug. The slot may be partially applied, so it must not be flushed.
       const error = asApplyError(thrown, { slot, value, index: this.model.commandIndex }, this.model.rights);
       this.broken = asStoreError(error);
       throw error;
@@ -248,7 +249,7 @@ export class KvState implements StateMachine {
     run(this.store, hashKeys(this.model, query), this.ofThisState(done, true));
   }
 
-  /** Also answers for the compact revision itself, if it can. Null: it cannot. */
+  /** Also works for the compact revision itself, if possible. The result is null if the changes are unavailable. */
   keyChangesAt(query: KeyChangesQuery, done: Done<readonly KeyChange[] | null>): void {
     this.read(keyChangesAt(this.model, query), done);
   }
@@ -285,7 +286,7 @@ export class KvState implements StateMachine {
     return jobsPage(this.model, request);
   }
 
-  /** The jobs that requests wait for, by newsOf(). */
+  /** Returns and resets the long polls to wake, as keys built by `waitsFor()`. */
   takeJobNews(isWanted: boolean): Iterable<string> | null {
     const { queues } = this.model;
     const { news } = queues;
@@ -313,7 +314,7 @@ export class KvState implements StateMachine {
     return this.model.rights;
   }
 
-  /** The passwords, and the keys by which logins are checked. */
+  /** The passwords, and the keys that verify logins. */
   get logins(): Pick<RightsTable, 'loginKeys' | 'passwordOf'> {
     return this.model.rights;
   }
@@ -382,8 +383,8 @@ export class KvState implements StateMachine {
   }
 
   /**
-   * Opens a reader of the state on disk. It does not flush: a flush could put the state ahead of its log.
-   * What was applied lately is missing (see durableThrough).
+   * Opens a reader of the on-disk state. It does not flush, because a flush could put the state ahead of its log.
+   * Recently applied slots are therefore missing (see durableThrough).
    */
   openDurable(extent: SnapshotExtent, done: Done<StateSnapshot>): void {
     this.queue.run((release) => {
@@ -425,7 +426,7 @@ export class KvState implements StateMachine {
     const { store } = this;
     const failure =
       (yield* failureOf((done) => store.close(done))) ?? (yield* failureOf((done) => store.open(done)));
-    // A database with a damaged state is open. Only an install, which replaces all of the state, may write.
+    // A database with a corrupt state is still open. Only an install, which replaces the whole state, may write to it.
     this.poison = isDamage(failure) ? null : failure;
     if (this.poison !== null) throw this.poison;
     try {
@@ -451,14 +452,14 @@ export class KvState implements StateMachine {
     run(this.store, steps, this.ofThisState(done));
   }
 
-  /** Runs steps that write, or must see no write under way. */
+  /** Runs steps that write, or that must not overlap with a write. */
   private inTurn<T>(steps: Steps<T>, done: Done<T>): void {
     runInTurn(this.queue, this.store, steps, done);
   }
 
   /**
-   * If the state was replaced during a read, missing records were removed and are not damaged. A read that `opensReaders`
-   * as it goes may have seen a part of each state, so it fails in any case.
+   * If the state was replaced during a read, missing records were removed and do not indicate corruption. A read that
+   * opens readers as it goes (`opensReaders`) may have seen part of each state, so it always fails.
    */
   private ofThisState<T>(done: Done<T>, opensReaders = false): Done<T> {
     const { epoch } = this;
@@ -485,7 +486,7 @@ export class KvState implements StateMachine {
     this.discardOthers();
   }
 
-  /** Writes what was frozen. Must run in turn. */
+  /** Writes the frozen state. Must run in the serial queue. */
   private *flushFrozen(): Steps {
     const { frozen } = this;
     const poison = this.broken ?? this.poison;
@@ -514,8 +515,8 @@ export class KvState implements StateMachine {
   }
 
   /**
-   * Writes one synced batch: `pages`, then the head, which is known only after the pages were made, and the
-   * marker of the flush. Must run in the queue, so that nothing changes while the pages are made.
+   * Writes one synced batch: `pages`, then the head, which is known only after the pages have been generated, and the
+   * flush marker. Must run in the serial queue, so that nothing changes while the pages are generated.
    */
   private writePages(
     pages: Iterable<readonly StoreOp[]>,
@@ -547,7 +548,7 @@ export class KvState implements StateMachine {
     });
   }
 
-  /** Makes the installed generation the state, in one batch. The old generation is removed later. (S10) */
+  /** Switches to the installed generation in one batch. The old generation is removed later. (S10) */
   private *commit(epoch: number, head: StateHead, tables: Tables): Steps {
     if (epoch !== this.epoch)
       throw new StoreError('closed', 'the state was replaced during the installation');
@@ -563,8 +564,8 @@ export class KvState implements StateMachine {
   }
 
   /**
-   * Removes compacted history from the disk, one page at a time, each in a batch of its own between flushes.
-   * Goes by the compact revisions on disk, not by those that were applied and are not flushed yet.
+   * Removes compacted history from disk one page at a time, each in its own batch between flushes. It uses the compact
+   * revisions on disk, not those that have been applied but not yet flushed.
    */
   private compactMore(): void {
     const { all, programs } = this.compacted;
@@ -594,9 +595,9 @@ export class KvState implements StateMachine {
         : { ...this.compacted, all: head.compactRevision };
     const after = { ...head, ...page.head };
     if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
-    // The next write tells the disk.
+    // The next write persists this.
     this.diskHead = after;
-    // Under load this waits for a later round, because it is faster in large portions.
+    // Under load the sweep is deferred to a later round, because it is more efficient in large batches.
     if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
   }
 
@@ -604,7 +605,7 @@ export class KvState implements StateMachine {
   private discardOthers(): void {
     const { generation } = this.model;
     discardGenerations(this.store, 0, generation - 1);
-    // Higher generations belong to installs that ended early, or that an install since has made void (epoch).
+    // Higher generations belong to installs that were aborted, or that a later install has invalidated (epoch).
     discardGenerations(this.store, generation + 1, this.lastGeneration);
   }
 }

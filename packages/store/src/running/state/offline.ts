@@ -1,4 +1,4 @@
-/** Applies slots to a state that no replica drives: in a recovery, and when an archive is replayed. */
+/** Applies slots to a state outside a running replica: during a recovery, and when an archive is replayed. */
 import type { Slot, Value } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
 import { asPromise } from '../../as-promise.js';
@@ -16,12 +16,12 @@ export async function applyOffline(
   const loaded = new Promise<void>((resolve, reject) => {
     isReady = state.prepare(value, (error) => (error === null ? resolve() : reject(error)));
   });
-  // Most slots need nothing, and a turn of the event loop for each would be slow.
+  // Most slots need no prefetch, and yielding to the event loop for each would be slow.
   if (!isReady) await loaded;
   state.apply(slot, value, lastRevision);
 }
 
-/** Writes what is applied while more is applied. */
+/** Flushes applied slots in the background while more are being applied. */
 export class BackgroundFlush {
   #isBusy = false;
   #writing: Promise<void> = Promise.resolve();
@@ -29,7 +29,10 @@ export class BackgroundFlush {
 
   constructor(private readonly state: KvState) {}
 
-  /** Call it after each entry. Begins a write when `keys` or `bytes` are waiting for it. */
+  /**
+   * Call this after each entry. Starts a flush when the number of dirty keys reaches `keys`, or their size reaches
+   * `bytes`.
+   */
   async onApplied(keys: number, bytes: number): Promise<void> {
     const { state } = this;
     const times = this.#isBusy ? 2 : 1;
@@ -40,15 +43,15 @@ export class BackgroundFlush {
       this.#writing = asPromise<void>((done) => state.writeFrozen(done)).finally(() => {
         this.#isBusy = false;
       });
-      // It is thrown where somebody waits for it.
+      // The error is thrown where the promise is awaited.
       this.#writing.catch(() => undefined);
     } else if (this.#isBusy && (this.#entries += 1) % ENTRIES_PER_TURN === 0) {
-      // The pages of a write are made in turns of their own.
+      // The pages of a flush are generated in separate event loop turns.
       await new Promise((resolve) => setImmediate(resolve));
     }
   }
 
-  /** Writes everything. */
+  /** Flushes everything. */
   async end(): Promise<void> {
     await this.#writing;
     await flushOffline(this.state);

@@ -1,18 +1,18 @@
-/** What the layers in memory say about the keys of a range, above what is on disk. */
+/** Computes the overlay of a key range: the changes in the in-memory layers that override what is on disk. */
 import { areIn, type Victims } from '../apply/victims.js';
 import type { TextRange } from './key-range.js';
 import type { KvRecord } from './kv-record.js';
 import type { Layer } from './write-back.js';
 
-/** What the layers above the disk say about the keys of a range. */
+/** The in-memory changes to the keys in a range. */
 interface Overlay {
-  /** Keys that were set or deleted one by one; null: deleted. */
+  /** Keys that were set or deleted individually. Null means deleted. */
   readonly changed: ReadonlyMap<string, KvRecord | null>;
-  /** Keys that were deleted together, unless `changed` has them. */
+  /** Keys that were deleted in bulk. An entry in `changed` takes precedence. */
   readonly deleted: readonly Victims[];
 }
 
-/** `layers`: newest first. */
+/** `layers` is ordered newest first. */
 export function overlayIn(range: TextRange, layers: readonly Layer[]): Overlay {
   const changed = new Map<string, KvRecord | null>();
   const deleted: Victims[] = [];
@@ -30,19 +30,19 @@ export function reaches({ keys }: Victims, { from, to }: TextRange): boolean {
 }
 
 export interface OverlayPage {
-  /** In the order of the scan; null: deleted, or not wanted. */
+  /** In scan order. A null record means that the key is deleted or filtered out. */
   readonly changed: readonly (readonly [key: string, record: KvRecord | null])[];
   readonly deleted: readonly Victims[];
-  /** The first key that was left out. Null: none was. */
+  /** The first key that was omitted, or null if none was. */
   readonly end: string | null;
 }
 
-/** The most keys that are looked at for a page. */
+/** The maximum number of keys examined for a page. */
 const OVERLAY_MAX = 8192;
 
 /**
- * The first part of an overlay, with up to `max` keys that are wanted. After a large load the whole one has
- * a million. `layers`: newest first.
+ * Returns the first part of an overlay, with up to `max` wanted keys. After a large load, the whole overlay can have a
+ * million. `layers` is ordered newest first.
  */
 export function overlayPage(
   range: TextRange,
@@ -78,7 +78,7 @@ function nextOf(keys: Generator<string>): string | null {
   return done === true ? null : value;
 }
 
-/** The most keys of the range that the overlay can hide on the disk. */
+/** Returns an upper bound on the number of on-disk keys in the range that the overlay hides. */
 export function sizeOfOverlay({ changed, deleted }: Overlay, { from, to }: TextRange): number {
   let size = changed.size;
   for (const victims of deleted)

@@ -1,12 +1,11 @@
 /**
- * A bounded cache of records. They lie in a few large buffers, because the garbage collector would walk
- * through a million objects again and again.
+ * A bounded cache of records. They are stored in a few large buffers, because the garbage collector would otherwise
+ * traverse a million objects repeatedly.
  *
- * New entries are appended to a ring of segments, and overwrite whole segments when the ring is full. An
- * index says at which position the newest entry of a key is. Positions only grow, so an entry that was
- * overwritten is known by its position. The index consists of small sets; when a key finds its set full, it
- * takes the place of the oldest entry. An entry that is read in the oldest quarter of the ring is appended
- * again, so entries in use stay.
+ * New entries are appended to a ring of segments, and overwrite whole segments when the ring is full. An index maps
+ * each key to the position of its newest entry. Positions only increase, so an overwritten entry can be recognized by
+ * its position. The index is set-associative: when a key's set is full, the oldest entry is evicted. An entry that is
+ * read while in the oldest quarter of the ring is appended again, so entries in use stay cached.
  *
  *     entry:  length of the key (2) | length of the record (4), ABSENT: the key is absent | key | record
  */
@@ -14,12 +13,12 @@ import type { KvRecord } from './kv-record.js';
 
 const SEGMENT_BYTES_MAX = 4 * 1024 * 1024;
 const SEGMENTS_MIN = 8;
-/** Places in a set. Their marks fill one cache line. */
+/** The number of ways (index entries) in a set. Their tags fill one cache line. */
 const WAYS = 8;
-/** The index has one place for this many bytes of the ring. */
+/** The index has one way for this many bytes of the ring. */
 const BYTES_PER_PLACE = 128;
 const HEADER_BYTES = 6;
-/** The length of a key is stored in 16 bits. Queues look up keys that are made of values, which can be longer. */
+/** The length of a key is stored in 16 bits. Queues look up keys that are derived from values, which can be longer. */
 const KEY_LENGTH_MAX = 0xffff;
 const ABSENT = 0xffff_ffff;
 const NOT_FOUND = -1;
@@ -33,11 +32,11 @@ export class RecordCache {
   /** Entries below this position are overwritten, or will be next. */
   private tail = 1;
   private readonly setMask: number;
-  /** For each place of the index: the hash of its key, and the position of its entry. */
+  /** For each way of the index: the hash of its key (the tag), and the position of its entry. */
   private readonly marks: Uint32Array;
   private readonly positions: Float64Array;
 
-  /** `bytesMax` limits the entries; the index takes an eighth of it more. */
+  /** `bytesMax` limits the size of the entries. The index takes an additional eighth of that. */
   constructor(bytesMax: number) {
     this.segmentBytes = Math.max(1, Math.min(SEGMENT_BYTES_MAX, Math.floor(bytesMax / SEGMENTS_MIN)));
     this.ringBytes = this.segmentBytes * Math.max(SEGMENTS_MIN, Math.floor(bytesMax / this.segmentBytes));
@@ -47,7 +46,7 @@ export class RecordCache {
     this.positions = new Float64Array(sets * WAYS);
   }
 
-  /** A copy of the record; null if the key is absent; undefined if the cache does not know. */
+  /** Returns a copy of the record, null if the key is known not to exist, or undefined on a cache miss. */
   get(key: string): KvRecord | null | undefined {
     const lent = this.lend(key);
     if (lent === null || lent === undefined) return lent;
@@ -56,7 +55,7 @@ export class RecordCache {
     return record;
   }
 
-  /** The record without a copy, see get(). Valid until the next call of any method. */
+  /** Like `get()`, but without a copy. The result is valid until the next call to any method. */
   lend(key: string): KvRecord | null | undefined {
     const hash = hashOf(key);
     const place = this.find(key, hash);
@@ -79,7 +78,7 @@ export class RecordCache {
       this.append(found, hash, key, record);
   }
 
-  /** Removes what the cache knows of the key. */
+  /** Evicts the key from the cache. */
   forget(key: string): void {
     const place = this.find(key, hashOf(key));
     if (place !== NOT_FOUND) this.positions[place] = 0;
@@ -95,7 +94,7 @@ export class RecordCache {
     return NOT_FOUND;
   }
 
-  /** The place of a lost entry, or else of the oldest one. */
+  /** Returns the way of an invalid entry, or else that of the oldest one. */
   private placeFor(hash: number): number {
     const first = (hash & this.setMask) * WAYS;
     let oldest = first;
@@ -123,7 +122,7 @@ export class RecordCache {
     return segment.subarray(start, start + length);
   }
 
-  /** Returns false if the record has another length. */
+  /** Returns false if the new record has a different length. */
   private overwrite(position: number, keyLength: number, record: KvRecord | null): boolean {
     const segment = this.segmentOf(position);
     const offset = position % this.segmentBytes;
@@ -135,7 +134,7 @@ export class RecordCache {
   private append(place: number, hash: number, key: string, record: KvRecord | null): void {
     const size = HEADER_BYTES + key.length + (record?.length ?? 0);
     if (size > this.segmentBytes || key.length > KEY_LENGTH_MAX) {
-      // Too large for the cache. The entry before is outdated.
+      // Too large for the cache. The previous entry is stale.
       this.positions[place] = 0;
       return;
     }
@@ -151,7 +150,7 @@ export class RecordCache {
     this.positions[place] = position;
   }
 
-  /** Takes room for an entry within one segment. */
+  /** Allocates space for an entry within a single segment. */
   private room(size: number): number {
     const left = this.segmentBytes - (this.head % this.segmentBytes);
     if (size > left) this.head += left;

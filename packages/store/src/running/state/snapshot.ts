@@ -1,15 +1,15 @@
 /**
- * A snapshot: the state after a slot as a stream of chunks (S10). StateInstaller writes it to another disk. The
- * stream is
+ * Snapshots: the state after a slot, as a stream of chunks (S10). StateInstaller writes it to another disk. The stream
+ * format is:
  *
  *     1 | length (4) | head                                          first
- *     2 | key length (2) | record length (4) | key | record          each record, by logical key, values stored apart last
+ *     2 | key length (2) | record length (4) | key | record          each record, by logical key, out-of-line values last
  *     3 | number of records (8)                                      last
  *
- * A chunk holds whole items. Records are as on disk, with their checksums; the head has the content hash of
- * the whole.
+ * A chunk contains only complete items. Records are in their on-disk form, with their checksums, and the head holds the
+ * content hash of the whole state.
  *
- * A snapshot of the **present** alone is made for a backup. It has no history, and all values are in their
+ * A snapshot of only the **present** state is used for backups. It has no history, and all values are inline in their
  * records.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
@@ -47,9 +47,9 @@ export type SnapshotItem =
 export type SnapshotExtent = 'all' | 'present';
 
 /**
- * Reads the state that is on disk now; later flushes do not change it. Checks every record, and the whole
- * before it sends the end. So a replica with a damaged state notices the damage itself, and can be rebuilt
- * from others.
+ * Reads the state as it is on disk now; later flushes do not affect it. It verifies every record, and verifies the
+ * whole state before it sends the end marker. A replica with a corrupt state therefore detects the corruption itself,
+ * and can be rebuilt from other replicas.
  */
 export class StateSnapshot implements SnapshotReader {
   readonly slot: Slot;
@@ -120,7 +120,7 @@ export class StateSnapshot implements SnapshotReader {
     return Buffer.concat([...parts, encodeEnd(this.count)]);
   }
 
-  /** A snapshot of the present has all values in their records. */
+  /** A snapshot of the present state has all values inline in their records. */
   private lacksValue(logical: Buffer, record: Buffer): boolean {
     return this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
   }
@@ -191,7 +191,7 @@ function encodeHead(head: StateHead): Buffer {
   return Buffer.concat([bytes, body]);
 }
 
-/** The bytes of records, by their logical keys. */
+/** Encodes records under their logical keys. */
 function encodeRecords(records: readonly Pair[]): Buffer {
   let size = 0;
   for (const [logical, record] of records) size += RECORD_HEADER_BYTES + logical.length + record.length;
@@ -215,10 +215,10 @@ function encodeEnd(records: number): Buffer {
   return bytes;
 }
 
-// Writes a snapshot to the disk beside the present state, under a new generation, and checks each record and
-// the whole. KvState then makes it the state in one last step (S10).
+// The snapshot installer. It writes a snapshot to disk alongside the current state, under a new generation, and
+// verifies each record and the whole state. KvState then switches to it in one final step (S10).
 
-/** What the installer needs of its owner. `commit` makes the generation the state. */
+/** What the installer needs from its owner. `commit` makes the generation the current state. */
 export interface InstallTarget {
   readonly store: OrderedStore;
   commit(head: StateHead, tables: Tables, done: Done<void>): void;
@@ -288,7 +288,7 @@ export class StateInstaller implements SnapshotInstaller {
   abort(): void {
     if (this.ended) return;
     this.ended = true;
-    // A write under way would add records after the removal. Its callback removes them.
+    // An in-flight write would add records after the removal, so its callback removes them instead.
     if (!this.writing) this.discard();
   }
 
@@ -322,8 +322,8 @@ export class StateInstaller implements SnapshotInstaller {
 const PAGE_RECORDS = 512;
 
 /**
- * Deletes generations in the background: those that an install has replaced, and those of installs that ended early. If
- * that fails, the next open tries again.
+ * Deletes generations in the background: those replaced by an install, and those of aborted installs. If that fails, it
+ * is retried the next time the state is opened.
  */
 export function discardGenerations(store: OrderedStore, from: number, through: number): void {
   if (through < from) return;

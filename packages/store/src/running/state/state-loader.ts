@@ -1,6 +1,6 @@
 /**
- * Reads a state from disk: at start, at a reload, for the scrub and for the verification. Sessions, leases
- * and idempotency records are loaded into memory; the records of keys stay on disk.
+ * Reads a state from disk: at startup, on a reload, for scrubbing and for verification. Sessions, leases and
+ * idempotency records are loaded into memory; the records of keys stay on disk.
  */
 import type { Done } from '@kvd/replica';
 import { keyBytes } from '../../bytes/bytes.js';
@@ -99,7 +99,7 @@ export class Tables {
   readonly journals = new JournalTable();
   readonly all = [this.idempotency, this.sessions, this.leases, this.rights, this.journals];
 
-  /** The content hash, if this is that of the keys. */
+  /** Returns the content hash, given the hash of the keys. */
   hashWith(ofKeys: Hash64): Hash64 {
     const sum = ofKeys.clone();
     for (const { hash } of this.all) sum.add(hash);
@@ -159,7 +159,10 @@ export class StateRecords extends Tables {
     return this.hashWith(this.kvHash);
   }
 
-  /** To be called after the last record. @throws StoreError damaged */
+  /**
+   * Must be called after the last record.
+   * @throws StoreError damaged
+   */
   finish(): void {
     this.sessions.loaded();
     this.idempotency.loaded();
@@ -177,7 +180,10 @@ export class StateRecords extends Tables {
     this.checkPresent(head);
   }
 
-  /** As check, without the history and the values stored apart. @throws StoreError damaged */
+  /**
+   * Like `check()`, but ignores the history and the separately stored values.
+   * @throws StoreError damaged
+   */
   checkPresent(head: Pick<StateHead, 'contentHash' | 'keys'>): void {
     const found = this.contentHash();
     if (this.keys === head.keys && found.equals(head.contentHash)) return;
@@ -194,7 +200,7 @@ export class StateRecords extends Tables {
   }
 }
 
-/** The head, and a reader of its generation as of the same write. */
+/** Returns the head, and a reader of its generation that reflects the same write. */
 export function consistentRange(
   store: OrderedStore,
   wanted: (head: StateHead) => readonly KeyRange[] = rangesOf,
@@ -205,13 +211,13 @@ export function consistentRange(
   for (;;) {
     const { flush, head } = readStateHead(store);
     const reader = store.range(...wanted(head));
-    // A write may have ended between the two in another thread: try again.
+    // A write may have completed in another thread between the two reads. If so, retry.
     if (readStateHead(store).flush === flush) return { head, reader };
     reader.close();
   }
 }
 
-/** Loads the state. Errors: StoreError damaged, or the disk's. */
+/** Loads the state. Reports StoreError damaged, or a disk error, to `done`. */
 export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
   run(store, stateOn(store), done);
 }
@@ -232,7 +238,7 @@ export function* stateOn(store: OrderedStore): Steps<LoadedState> {
   return { head, flush, tables, queues, lastGeneration };
 }
 
-/** Checks that the markers of the last flushes have no gap and reach the head's. */
+/** Checks that the markers of the last flushes are contiguous and end at the head's flush. */
 function* checkFlushes(store: OrderedStore, last: number): Steps {
   let expected = Math.max(FIRST_FLUSH, last - MARKERS_KEPT + 1);
   yield* eachPair(store.range({ gte: flushKey(0), lt: FLUSHES_END }), ([key, record]) => {
@@ -243,10 +249,10 @@ function* checkFlushes(store: OrderedStore, last: number): Steps {
   if (expected !== last + 1) throw damaged(`the state's head is of flush ${last}, not ${expected - 1}`);
 }
 
-/** The highest generation that has records or values on disk; `first` if no higher one has. */
+/** Returns the highest generation that has records or values on disk, or `first` if no higher one does. */
 function* lastGenerationFrom(store: OrderedStore, first: number): Steps<number> {
   let last = first;
-  // The reader gives records before values, so a higher generation may still come.
+  // The reader returns records before values, so a higher generation may still follow.
   for (let from = first; from <= GENERATION_MAX; from = last + 1) {
     const [pair] = yield* firstPairs(store, 1, ...generationRanges(from, GENERATION_MAX));
     if (pair === undefined) break;
@@ -261,15 +267,18 @@ function readStateHead(store: OrderedStore): { readonly flush: number; readonly 
   return unsealStateHead(record);
 }
 
-/** The user's key and the record, perhaps a stub, of a pair of kind k. @throws StoreError damaged */
+/**
+ * Returns the user key and the record, which may be a stub, of a pair of kind k.
+ * @throws StoreError damaged
+ */
 export function checkedPair([key, record]: Pair): { readonly key: Buffer; readonly record: Buffer } {
   const bytes = userKey(key);
   return { key: bytes, record: checkRecord(bytes, record) };
 }
 
 /**
- * Reads the whole state on disk, page by page, and compares it with its content hash. Errors: StoreError
- * damaged, or the disk's. `pause` is called between pages, and says when to go on.
+ * Scrubs the state: reads all of it from disk, page by page, and compares it with its content hash. Reports StoreError
+ * damaged, or a disk error, to `done`. `pause` is called between pages and decides when to resume.
  */
 export function scrubState(store: OrderedStore, done: Done<void>, pause?: (goOn: () => void) => void): void {
   function* scrub(): Steps {

@@ -1,4 +1,4 @@
-/** Reads the two databases of a state as of one moment (state-store.ts). */
+/** Reads a consistent view of a state's two databases (state-store.ts). */
 import type { Done } from '@kvd/replica';
 import { keyText } from '../../bytes/bytes.js';
 import { type Counted, countPairs, type Pair, type RangeReader } from '../../database/ordered-store.js';
@@ -8,13 +8,13 @@ import { isOutdatedKey, isValueKey, valueOfOutdated } from './state-records.js';
 const OUTDATED_PAGE = 1024;
 
 export class StateReader implements RangeReader {
-  /** Disk keys of outdated values, which are not shown. They are read with the records, before the values. */
+  /** The disk keys of outdated values, which are hidden. They are read with the records, before the values. */
   private readonly outdated = new Set<string>();
   private recordsRead = false;
 
   /**
-   * `values`: null if there are none. `hasOldValues`: there may be values among the records. `isOfKeys`: all ranges
-   * are of records that are shown.
+   * `values` is null if there are none. `hasOldValues` means that there may be values among the records. `isOfKeys`
+   * means that all ranges contain only visible records.
    */
   constructor(
     private readonly records: RangeReader,
@@ -58,7 +58,7 @@ export class StateReader implements RangeReader {
       if (error !== null) return done(error, []);
       const inValues = new Map(ofValues.map((key, i) => [key, found[i]]));
       const rest = keys.filter((key) => inValues.get(key) === undefined && this.mayBeRecord(key));
-      // All keys are of values then.
+      // In this case all the keys are value keys.
       if (rest.length === 0) return done(null, found);
       this.records.getMany(rest, (failure, others) => {
         const inRecords = new Map(rest.map((key, i) => [key, others[i]]));

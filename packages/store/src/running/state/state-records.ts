@@ -1,32 +1,32 @@
 /**
- * Keys and records of the state's databases. Everything that a snapshot replaces has a generation in its key,
- * so that an install can be written beside the present state (S10):
+ * The on-disk key layout and records of the state's databases. Everything that a snapshot replaces has a generation in
+ * its key, so that an install can be written alongside the current state (S10):
  *
  *     G + generation (4) + g + span + key' + revision
  *                                                 an earlier version of a key (history-records.ts)
  *     G + generation (4) + h + key' + revision    the same, in older directories (identity-file.ts)
- *     G + generation (4) + i + idempotency key    result kept under an idempotency key
- *     G + generation (4) + j + lease + key        a key belongs to a lease
+ *     G + generation (4) + i + idempotency key    the result stored under an idempotency key
+ *     G + generation (4) + j + lease + key        a key's attachment to a lease
  *     G + generation (4) + k + key                a key's record (kv-record.ts)
  *     G + generation (4) + l + lease              a lease
- *     G + generation (4) + n + prefix             the last number given to a key with the prefix (journals.ts)
- *     G + generation (4) + r + name               a token; without a name: whether rights are on (rights.ts)
+ *     G + generation (4) + n + prefix             the last sequence number allocated under the prefix (journals.ts)
+ *     G + generation (4) + r + name               a token; empty name: whether authentication is enabled (rights.ts)
  *     G + generation (4) + s + session            a session
- *     G + generation (4) + t + session + block    stored results of RESULTS_PER_BLOCK sequences of a session
+ *     G + generation (4) + t + session + block    a session's stored results for RESULTS_PER_BLOCK sequence numbers
  *     G + generation (4) + u + session + number   a stored result too large for a block
- *     G + generation (4) + w + revision + part    what a revision did (history-records.ts)
+ *     G + generation (4) + w + revision + part    the events of a revision (history-records.ts)
  *     H                                           the head: generation, last slot applied, hashes
- *     L                                           key of the value written last (state-store.ts); empty: it was removed
- *     M + number                                  marker of the flush with this number, of the last MARKERS_KEPT
- *     O + a value's key                           the value is outdated: no record refers to it; its size
- *     R                                           room taken by values that were removed from their database
+ *     L                                           key of the last value written (state-store.ts); empty if removed
+ *     M + number                                  marker of the flush with this number, for the last MARKERS_KEPT
+ *     O + a value's key                           marks the value as outdated (unreferenced); holds its size
+ *     R                                           space still used by values deleted from their database
  *
- * In a database of its own (in older directories among the records):
+ * In a separate database (in older directories, among the records):
  *
- *     V + generation (4) + v + revision + key     a value stored apart (kv-record.ts), of the record with this modRevision
+ *     V + generation (4) + v + revision + key     out-of-line value (kv-record.ts) of the record with this modRevision
  *
- * The part after the generation is the logical key. Values sort in the order in which they are written, so
- * LevelDB moves their tables down its levels without writing them again. Nothing here does I/O.
+ * The part after the generation is the logical key. Values sort in the order in which they are written, so LevelDB
+ * moves their tables down its levels without rewriting them. Nothing here does I/O.
  */
 import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
 import {
@@ -71,7 +71,7 @@ const OUTDATED_BYTE = 0x4f;
 export const ALL_VALUES: KeyRange = { gte: Buffer.of(VALUES_BYTE), lt: Buffer.of(VALUES_BYTE + 1) };
 export const OUTDATED_VALUES: KeyRange = { gte: OUTDATED, lt: Buffer.of(OUTDATED_BYTE + 1) };
 export const FLUSHES_END = Buffer.from('N');
-/** Number of flushes whose markers are kept. A write-ahead file of LevelDB rarely holds more. */
+/** The number of flushes whose markers are retained. A LevelDB WAL file rarely holds more. */
 export const MARKERS_KEPT = 1024;
 
 export const KIND_VERSION = 0x67;
@@ -91,12 +91,12 @@ export const KIND_REVISION = 0x77;
 const GENERATION_BYTES = 4;
 /** Length of the part before the logical key. */
 export const PREFIX_BYTES = 1 + GENERATION_BYTES;
-/** Where the user's key begins in the disk key of its record. */
+/** The offset of the user key within the disk key of its record. */
 export const USER_KEY = PREFIX_BYTES + 1;
 export const GENERATION_MAX = 2 ** 32 - 1;
 const LANE_MAX = 2 ** 32 - 1;
 
-/** The head of the state: everything there is only one of. */
+/** The head of the state: all of its singleton fields. */
 export interface StateHead {
   readonly generation: number;
   readonly appliedThrough: Slot;
@@ -111,24 +111,24 @@ export interface StateHead {
   readonly compactRevision: Revision;
   readonly retention: Retention;
   readonly kept: KeptHistory;
-  /** The highest ballot of the batches applied. */
+  /** The highest ballot of any applied batch. */
   readonly leader: LeaderBallot;
-  /** Reads of programs' keys below this revision are refused, too. 0: it was never set. */
+  /** Reads of system keys below this revision are also rejected. 0 if it was never set. */
   readonly programsCompactRevision: Revision;
-  /** From this event on, the disk still has what was done to the keys of programs. Differs between replicas, as `kept`. */
+  /** The position from which the disk still has the events of system keys. Like `kept`, it differs between replicas. */
   readonly programsFrom: HistoryPosition;
   readonly marks: HistoryMarks;
 }
 
-/** How much history is kept; 0 means no such limit. */
+/** The history retention policy. 0 disables the respective limit. */
 export interface Retention {
   readonly keepRevisions: number;
   readonly keepMs: ClusterMs;
 }
 
 /**
- * The history on this disk. Compaction removes it in the background, so replicas differ at the same slot. It
- * has a hash of its own and is no part of the content hash.
+ * The history on this disk. Compaction removes it in the background, so it differs between replicas at the same slot.
+ * It has its own hash and is not part of the content hash.
  */
 interface KeptHistory {
   /** Versions superseded at or below this revision were removed. */
@@ -162,7 +162,7 @@ export function emptyHead(generation: number): StateHead {
   };
 }
 
-/** The prefix of a generation's records. Values stored apart have another one. */
+/** The prefix of a generation's records. Separately stored values have a different one. */
 export function generationPrefix(generation: number): Buffer {
   return prefixOf(RECORDS, generation);
 }
@@ -186,7 +186,7 @@ export function generationRanges(from: number, through: number): KeyRange[] {
 }
 
 /**
- * The records and values of the state that `head` describes. Values of higher revisions are left out: an
+ * The records and values of the state that `head` describes. Values with higher revisions are excluded, because an
  * interrupted flush wrote them.
  */
 export function rangesOf({ generation, revision }: StateHead): KeyRange[] {
@@ -209,7 +209,7 @@ export function isRecordKey(key: Buffer): boolean {
   return key[0] === RECORDS_BYTE;
 }
 
-/** True for the disk key of a value stored apart. */
+/** True for the disk key of a separately stored value. */
 export function isValueKey(key: Buffer): boolean {
   return key[0] === VALUES_BYTE;
 }
@@ -234,7 +234,10 @@ export function valueOfOutdated(key: Buffer, record: Buffer): Buffer {
   return key.subarray(OUTDATED.length);
 }
 
-/** The size of the value; 0 if it is not known. @throws StoreError damaged */
+/**
+ * Returns the size of the value, or 0 if it is unknown.
+ * @throws StoreError damaged
+ */
 export function bytesOfOutdated(key: Buffer, record: Buffer): number {
   return readU53(unseal(key, record).body, 0);
 }
@@ -252,7 +255,7 @@ export function stateKey(generation: number, logical: Buffer): Buffer {
   return key;
 }
 
-/** The disk key of a user's key, which is given as text (keyText in bytes.ts). */
+/** The disk key of a user key, which is passed as a key string (keyText in bytes.ts). */
 export function kvKey(prefix: Buffer, key: string): Buffer {
   const bytes = Buffer.allocUnsafe(PREFIX_BYTES + 1 + key.length);
   prefix.copy(bytes);
@@ -261,7 +264,7 @@ export function kvKey(prefix: Buffer, key: string): Buffer {
   return bytes;
 }
 
-/** True for a record of the present: neither an earlier version nor a value stored apart. */
+/** True for a record of the present state: neither an earlier version nor a separately stored value. */
 export function isPresent(logical: Buffer): boolean {
   const kind = logical[0] ?? 0;
   return kind >= KIND_IDEMPOTENCY && kind <= KIND_RESULT;
@@ -372,7 +375,7 @@ export const stateHeadCodec: Codec<StateHead> = grownRecord(
       hash: HASH,
     }),
   },
-  // Missing in a state that was never led, and in older directories (identity-file.ts).
+  // Absent in a state that has never had a leader, and in older data directories (identity-file.ts).
   { leader: leaderFields },
   () => ({ leader: NO_LEADER }),
   ({ leader }) => leader.counter === 0,

@@ -1,24 +1,24 @@
 /**
- * The two databases of a state as one store with atomic batches: one holds the records, the other the values
- * that are stored apart (kv-record.ts).
+ * Presents a state's two databases as one store with atomic batches (key-value separation). One database holds the
+ * records, and the other the separately stored values (kv-record.ts).
  *
- * Why two: LevelDB writes its memory table out as one table. If it held records and values, that table would
- *   overlap with every other one, and the next compaction would write all of them again. Values alone come in
- *   the order of their keys. Their tables overlap with nothing and are only moved down the levels. With
- *   values of 10 KB that gives a fifth more puts a second.
+ * Why two: LevelDB writes its memtable out as one table. If that held both records and values, it would overlap with
+ *   every other table, and the next compaction would rewrite all of them. Values alone arrive in key order, so their
+ *   tables overlap with nothing and are only moved down the levels. With 10 KB values this raises put throughput by a
+ *   fifth.
  *
- * Rule: the records decide. New values are synced before the records of their batch. A value that a batch
- *   removes is only marked as outdated (`O`) among the records, and deleted with a later batch.
- * Why safe: every stub that can be read has its value, whatever a crash leaves. A crash can only leave values
- *   that no record refers to. Each of these is marked as outdated, or has a higher revision than the head,
- *   because its flush did not end. Ranges that end at the head's revision show neither. Outdated values are
- *   deleted before a value is written under their key. Values of an interrupted flush are deleted before
- *   anything is written, because the next head may have their revision.
+ * Rule: the records are authoritative. New values are synced before the records of their batch. A value that a batch
+ *   removes is only marked as outdated (`O`) among the records, and is deleted by a later batch.
+ * Why safe: after any crash, every readable stub has its value. A crash can only leave behind values that no record
+ *   refers to. Each of these is either marked as outdated, or has a higher revision than the head because its flush did
+ *   not complete. Ranges that end at the head's revision return neither kind. Outdated values are deleted before a
+ *   value is written under their key. The values of an interrupted flush are deleted before anything is written,
+ *   because the next head may have their revision.
  *
- * If the disk loses synced values: the records name the value written last (`L`), so a missing end is noticed
- * at start. Other losses are noticed when the value is read, and by the scrub.
+ * If the disk loses synced values: the records hold the key of the last value written (`L`), so a missing tail is
+ * detected at startup. Other losses are detected when the value is read, and by the scrub.
  *
- * The room of deleted values must be reclaimed (reclaimer.ts).
+ * The space of deleted values has to be reclaimed (reclaimer.ts).
  */
 import type { Done } from '@kvd/replica';
 import { asPromise } from '../../as-promise.js';
@@ -58,20 +58,20 @@ import {
 /** Opens the two databases of a state. */
 interface StateDatabases {
   openRecords(): Promise<OrderedStore>;
-  /** @throws StoreError if there is none and `create` is false */
+  /** @throws StoreError if the database does not exist and `create` is false */
   openValues(create: boolean): Promise<CompactableStore>;
-  /** True if there is a database of values. */
+  /** True if the values database exists. */
   hasValues(): boolean;
-  /** True if a database of values may be created. The verification creates none. */
+  /** True if the values database may be created. Verification never creates one. */
   readonly mayCreate: boolean;
-  /** True if each page of a large batch is made in a turn of its own. */
+  /** True if each page of a large batch is generated in a separate event loop turn. */
   readonly paced: boolean;
   /**
-   * Outdated values are deleted all at once when there are more than this, or when they take much room.
-   * Each time makes LevelDB write a table that overlaps with others.
+   * Outdated values are deleted all at once when there are more than this many, or when they take up too much space.
+   * Each such sweep makes LevelDB write a table that overlaps with others.
    */
   readonly outdatedMax: number;
-  /** Deleted values may take this much room on disk, plus half of what the others take. */
+  /** Deleted values may take up this much disk space, plus half of what the live values take. */
   readonly deadBytesMax: number;
 }
 
@@ -83,25 +83,25 @@ interface Outdated {
 
 const NOTHING = Buffer.alloc(0);
 const VALUES_PER_TURN = 256;
-/** Outdated values may take this much room before they are deleted. */
+/** Outdated values may take up this much space before they are deleted. */
 const OUTDATED_BYTES_MAX = 64 * 1024 * 1024;
 
 export class StateStore implements OrderedStore {
   private readonly batches = new SerialQueue();
-  /** Outdated values, by disk key as text, and their size. */
+  /** The outdated values, by disk key as a key string, and their total size. */
   private outdated = new Map<string, Outdated>();
   private outdatedBytes = 0;
   /** True if an interrupted flush left values. The records do not mark those as outdated. */
   private hasUnfinished = false;
-  /** Key of the value written last; empty if it was removed, null if there never was one. */
+  /** The key of the last value written. Empty if it was removed, and null if there never was one. */
   private last: Buffer | null = null;
-  /** True if it could not be read. The next batch then writes it again. */
+  /** True if `last` could not be read. The next batch then rewrites it. */
   private isLastUnknown = false;
-  /** Room taken by deleted values, and the highest key deleted by this process. */
+  /** The space used by deleted values, and the highest key deleted by this process. */
   private deadBytes = 0;
   private deadThrough: Buffer | null = null;
   private readonly reclaimer: Reclaimer;
-  /** False if no record has its value in the values' database. */
+  /** False if no record has its value in the values database. */
   private hasValues = false;
   /** True if there may be values among the records, as in older directories (identity-file.ts). */
   private hasOldValues = false;
@@ -137,12 +137,12 @@ export class StateStore implements OrderedStore {
     return this.values.get(key) ?? (this.hasOldValues ? this.records.get(key) : undefined);
   }
 
-  /** Ranges of values must come after those of records, and forwards. */
+  /** Value ranges must come after record ranges, and cannot be read in reverse. */
   range(...ranges: readonly KeyRange[]): RangeReader {
     const ofValues = ranges.filter(({ gte }) => isValueKey(gte));
     if (ofValues.length === 0) {
-      // Both readers are made in the same turn, so for every stub that the first shows, the second has the
-      // value.
+      // Both readers are created in the same event loop turn, so the second has the value of every stub that the first
+      // returns.
       const values = this.hasValues ? this.values.range() : null;
       const isOfKeys = ranges.every(({ gte }) => isKeyRecord(gte));
       return new StateReader(this.records.range(...ranges), values, this.hasOldValues, isOfKeys);
@@ -170,7 +170,7 @@ export class StateStore implements OrderedStore {
     writePages(this, pages, this.options.paced, done);
   }
 
-  /** Deletes the outdated values now, because no other batch may come for long. */
+  /** Deletes the outdated values now, because there may be no other batch for a long time. */
   sweep(): void {
     if (this.outdated.size === 0) return;
     let batch: Gathered;
@@ -189,8 +189,8 @@ export class StateStore implements OrderedStore {
   }
 
   /**
-   * Errors: also StoreError damaged. If the databases only contradict each other, both are open afterwards,
-   * and an install may replace their content.
+   * May also fail with StoreError damaged. If the databases are merely inconsistent with each other, both are open
+   * afterward, and an install may replace their contents.
    */
   open(done: Done<void>): void {
     runInTurn(this.batches, this, this.reopen(), done);
@@ -211,7 +211,10 @@ export class StateStore implements OrderedStore {
     runInTurn(this.batches, this, closeBoth(this.values, this.records), done);
   }
 
-  /** Compares what the two databases say of each other. @throws StoreError damaged, or the disk's */
+  /**
+   * Checks the two databases for consistency with each other.
+   * @throws StoreError damaged, or a disk error
+   */
   private *load(): Steps {
     const { records, values } = this;
     this.outdated = new Map();
@@ -232,7 +235,7 @@ export class StateStore implements OrderedStore {
     yield* eachPair(unfinished, ([key, { length }]) => this.noteOutdated({ key, bytes: length }));
     this.hasUnfinished = this.outdated.size > noted;
     const last = lastValueOf(records);
-    // A value of another generation was left by an install. It says nothing about this state.
+    // A value from another generation was left by an install, and is irrelevant to this state.
     const isOurs = last !== null && last.length > 0 && generationOf(last) === head?.generation;
     if (isOurs && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
       throw damaged(`the value written last, ${nameOf(last)}, is missing`);
@@ -261,7 +264,7 @@ export class StateStore implements OrderedStore {
         records.drop();
         return this.defer(() => end(failure));
       }
-      // Values that are marked as outdated must also be deleted before one of them is written again: the mark
+      // Values that are marked as outdated must also be deleted before any of them is written again, because the mark
       // would then be wrong.
       const sweeps =
         this.outdated.size > 0 &&
@@ -300,8 +303,8 @@ export class StateStore implements OrderedStore {
     for (const { key } of swept) notes.push({ key: outdatedKey(key), value: null });
     for (const value of removed) notes.push(noteOf(value));
     const isSwept = sweeps && this.last !== null && this.outdated.has(keyText(this.last));
-    // The note stays even when the value is removed: it says that this state must not be opened without its
-    // values.
+    // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
+    // its values.
     const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? NOTHING : this.last);
     if (last !== null && last !== this.last)
       notes.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
@@ -354,7 +357,7 @@ export class StateStore implements OrderedStore {
   }
 }
 
-/** A batch that is being made. Its records are handed to the database at once. */
+/** A batch under construction. Its records are passed to the database's batch immediately. */
 class Gathered {
   readonly added: StoreOp[] = [];
   readonly removed: Outdated[] = [];
@@ -401,7 +404,7 @@ function* inSlices(ops: readonly StoreOp[]): Generator<readonly StoreOp[]> {
     yield ops.slice(start, start + VALUES_PER_TURN);
 }
 
-/** Only used to decide when to reclaim room. Begins at 0 if it cannot be read. */
+/** Used only to decide when to reclaim space. Starts at 0 if it cannot be read. */
 function deadBytesOf(records: OrderedStore): number {
   try {
     const record = records.get(DEAD_BYTES_KEY);
@@ -411,7 +414,7 @@ function deadBytesOf(records: OrderedStore): number {
   }
 }
 
-/** Closes the second one also if the first one fails. */
+/** Closes the second store even if closing the first one fails. */
 function* closeBoth(first: OrderedStore, second: OrderedStore): Steps {
   const failure = yield* failureOf((done) => first.close(done));
   yield* wait((done) => second.close(done));

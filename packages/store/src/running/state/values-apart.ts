@@ -1,9 +1,10 @@
 /**
- * Values that are stored apart from their records (kv-record.ts): how they are written, read and counted.
+ * Out-of-line values, which are stored separately from their records (kv-record.ts): how they are written, read and
+ * verified.
  *
- * The flush that first writes a record, as the present one or as an earlier version, also writes its value.
- * The compaction removes both. So on disk each stub has one value and each value one stub. All values up to
- * the revision of the last flush are on disk.
+ * The flush that first writes a record, whether as the current one or as an earlier version, also writes its value.
+ * Compaction removes both. On disk, stubs and values therefore correspond one to one. All values up to the revision of
+ * the last flush are on disk.
  */
 import { crc32 } from 'node:zlib';
 import type { Revision } from '@kvd/protocol';
@@ -28,18 +29,21 @@ import {
 import { stateKey, valueKey } from './state-records.js';
 
 /**
- * True if the record's value is stored apart and no flush has written it. `flushed` is the revision on disk.
- * A stub's value is always on disk.
+ * True if the record's value is stored separately and no flush has written it yet. `flushed` is the latest revision on
+ * disk. A stub's value is always on disk.
  */
 export const hasNewValue = (record: KvRecord, flushed: Revision): boolean =>
   isApart(record) && modRevisionOf(record) > flushed;
 
-/** The operation that writes a record's value, on its logical key. `key` as text. */
+/** The operation that writes a record's value under its logical key. `key` is a key string. */
 export function valueOp(key: string, record: KvRecord): StoreOp {
   return { key: valueKey(keyBytes(key), modRevisionOf(record)), value: valueRecordOf(record) };
 }
 
-/** The record with its value. `read` gets a logical key. @throws StoreError damaged: no such value */
+/**
+ * Returns the record with its value. `read` takes a logical key.
+ * @throws StoreError damaged: the value does not exist
+ */
 export function completed(
   key: Uint8Array,
   record: KvRecord,
@@ -52,8 +56,9 @@ export function completed(
 }
 
 /**
- * The records with their values, read in pages of bounded size, each in a turn of its own. Does not wait
- * if all values are there. @throws StoreError damaged, or the disk's
+ * Returns the records with their values, read in pages of bounded size, each in a separate event loop turn. Does not
+ * wait if all values are already present.
+ * @throws StoreError damaged, or a disk error
  */
 export function* completeAll(
   reader: RangeReader,

@@ -1,9 +1,9 @@
 /**
- * The state machine of a witness, which votes but keeps no state (MEMBERSHIP, "Witnesses"). To apply a slot
- * is only to count it.
+ * The state machine of a witness, which votes but stores no state (MEMBERSHIP, "Witnesses"). Applying a slot only
+ * counts it.
  *
- * It must never claim to know more than its log. A replica whose state is ahead of its log removes the
- * entries in between, and a witness could remove entries that nobody else has.
+ * It must never report more progress than its log has. A replica whose state is ahead of its log removes the entries in
+ * between, and a witness could remove entries that no other replica has.
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import {
@@ -30,7 +30,7 @@ import { errorResult } from '../apply/batches.js';
 import type { DurableMark } from '../log/log-store.js';
 import { addConfiguration, trimConfigurations } from './configurations.js';
 
-/** What a witness needs of its log. */
+/** What a witness needs from its log. */
 interface WitnessLog {
   readonly durable: DurableMark;
   /** Calls `task` later, but never after the process died. */
@@ -46,7 +46,7 @@ export class WitnessState implements StateMachine {
   readonly leader = NO_LEADER;
   readonly stateHash = '';
   readonly dirtyKeys = 0;
-  /** A witness knows no rights, so the daemon asks the leader. */
+  /** A witness has no permission data, so the daemon queries the leader. */
   readonly rights: Rights = {
     enabled: false,
     version: 0,
@@ -65,7 +65,7 @@ export class WitnessState implements StateMachine {
   appliedThrough: Slot;
   /** Configurations that were applied and may not be on disk yet. */
   private recent: ConfigurationAt[] = [];
-  /** Number of reloads. An install that began before the last one is void. */
+  /** The number of reloads. An install that began before the last reload is invalid. */
   private life = 0;
 
   constructor(private readonly log: WitnessLog) {
@@ -158,7 +158,7 @@ export class WitnessState implements StateMachine {
     this.refuseLater(request, done);
   }
 
-  /** A witness answers nothing from its state, so there is nothing to refuse. */
+  /** A witness serves no reads from its state, so there is nothing to deny. */
   refusalOf(): null {
     return null;
   }
@@ -205,7 +205,7 @@ export class WitnessState implements StateMachine {
   }
 }
 
-/** Takes a snapshot that consists of its head only, and skips the slots through it. (W2) */
+/** Accepts a snapshot that consists only of its head, and skips all slots up to and including the snapshot's. (W2) */
 class SkipInstaller implements SnapshotInstaller {
   private failure: Error | null = null;
 
@@ -230,7 +230,7 @@ class SkipInstaller implements SnapshotInstaller {
   }
 }
 
-/** One result for each command, as apply() must return. No client asks a witness for them. */
+/** One result per command, as apply() must return. No client requests them from a witness. */
 function resultsOf(bytes: Uint8Array): readonly CommandResult[] {
   try {
     return decodeBatch(bytes).commands.map(() => NO_RESULT);

@@ -1,6 +1,6 @@
 /**
- * What was applied and is not on disk yet, and a bounded cache of records that are (ARCHITECTURE, "The
- * state"). A read looks at the active layer, the frozen layer, the cache, and then at the disk.
+ * The write-back cache: changes that are applied but not yet on disk, and a bounded cache of records that are
+ * (ARCHITECTURE, "The state"). A read checks the active layer, the frozen layer, the cache, and then the disk.
  */
 import type { Revision } from '@kvd/protocol';
 import { compareText, placeIn } from '../../bytes/bytes.js';
@@ -13,16 +13,16 @@ import { RecordCache } from './record-cache.js';
 import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
 import { hasNewValue, valueOp } from './values-apart.js';
 
-/** Putting the keys of a layer in order costs as much as looking at all of them this many times. */
+/** Sorting a layer's keys costs as much as this many full passes over them. */
 const PASSES_MAX = 16;
 
-/** Records by key as text (bytes.ts); null: the key was deleted. */
+/** An in-memory layer of changes (a memtable): records by key string (bytes.ts). Null marks a deleted key. */
 export class Layer {
   private readonly records = new Map<string, KvRecord | null>();
-  /** Only once somebody has scanned, or looked at many ranges. */
+  /** Built lazily, after a scan or after many range lookups. */
   private order: KeyOrder | null = null;
   private passes = 0;
-  /** Keys that were deleted together. If `records` has the key too, that is newer. */
+  /** Keys that were deleted in bulk. If a key is also in `records`, that entry is newer. */
   readonly deleted: Victims[] = [];
 
   get size(): number {
@@ -40,7 +40,7 @@ export class Layer {
     this.records.set(key, record);
   }
 
-  /** The keys of a range that were set or deleted one by one, in the order of a scan. */
+  /** The keys in a range that were set or deleted individually, in scan order. */
   keysIn({ from, to }: TextRange, reverse: boolean): Generator<string> {
     this.order ??= new KeyOrder(this.records.keys());
     return this.order.keysIn(from, to, reverse);
@@ -53,7 +53,7 @@ export class Layer {
     this.deleted.push(victims);
   }
 
-  /** The keys in the range that were set or deleted one by one, in any order. */
+  /** The keys in the range that were set or deleted individually, in any order. */
   *changedIn(range: TextRange): Generator<readonly [key: string, record: KvRecord | null]> {
     if (this.order === null && this.passes < PASSES_MAX) {
       this.passes += 1;
@@ -66,12 +66,12 @@ export class Layer {
     }
   }
 
-  /** Keys that were set or deleted one by one. */
+  /** The keys that were set or deleted individually. */
   changed(): Iterable<readonly [key: string, record: KvRecord | null]> {
     return this.records;
   }
 
-  /** Keys that were deleted together and not set again. A key may come twice. */
+  /** The keys that were deleted in bulk and not set again. A key may appear twice. */
   *swept(): Generator<string> {
     for (const { keys } of this.deleted) for (const key of keys) if (!this.records.has(key)) yield key;
   }
@@ -81,9 +81,12 @@ export class WriteBack {
   active = new Layer();
   /** The layer that a flush is writing. */
   frozen: Layer | null = null;
-  /** Size of all records set since the last freeze, also of those superseded since. */
+  /** The size of all records set since the last freeze, including those superseded since. */
   activeBytes = 0;
-  /** Records that are on disk, and those that a flush is writing. Until that ends, the frozen layer counts. */
+  /**
+   * Records that are on disk, and those that a flush is writing. Until the flush completes, the frozen layer takes
+   * precedence.
+   */
   readonly cache: RecordCache;
 
   constructor(cacheBytes: number) {
@@ -94,15 +97,18 @@ export class WriteBack {
     return this.active.size + (this.frozen?.size ?? 0);
   }
 
-  /** The newest record in memory; null if the key is absent; undefined if only the disk knows. */
+  /**
+   * Returns the newest record in memory, null if the key is known not to exist, or undefined if the disk has to be
+   * read.
+   */
   get(key: string): KvRecord | null | undefined {
     const dirty = this.dirty(key);
     return dirty === undefined ? this.cache.get(key) : dirty;
   }
 
   /**
-   * The record as from get(). The result is valid only until the next call of any method. If the record is on
-   * disk and its value is stored apart, the result is a stub.
+   * Like `get()`, but the result is valid only until the next call to any method. If the record is on disk and its
+   * value is stored separately, the result is a stub.
    */
   lend(key: string): KvRecord | null | undefined {
     const dirty = this.dirty(key);
@@ -139,9 +145,9 @@ export class WriteBack {
   }
 }
 
-// The keys of a layer in order, for scans. It holds sorted lists, each at least twice as long as the next
-// one, so a key is merged only a few times, however many come between two scans. It may still have keys that
-// the layer no longer has.
+// A sorted index of a layer's keys, for scans. It holds sorted lists, each at least twice as long as the next, so a key
+// is merged only a few times, no matter how many are added between two scans. It may still contain keys that the layer
+// no longer has.
 
 class KeyOrder {
   private readonly lists: string[][] = [];
@@ -156,8 +162,9 @@ class KeyOrder {
   }
 
   /**
-   * Yields the keys k with from <= k < to. An empty `to` means no upper bound. No key may be added meanwhile.
-   * @param reverse the last one first
+   * Yields the keys k with from <= k < to. An empty `to` means no upper bound. No key may be added during the
+   * iteration.
+   * @param reverse yield them in descending order
    */
   *keysIn(from: string, to: string, reverse: boolean): Generator<string> {
     this.sortAdded();
@@ -183,7 +190,7 @@ class KeyOrder {
 
   private sortAdded(): void {
     if (this.added.length === 0) return;
-    // A key that was deleted together with others and put again was added twice.
+    // A key that was deleted in bulk and then put again has been added twice.
     let list = this.added.sort(compareText).filter((key, i, sorted) => key !== sorted[i - 1]);
     this.added = [];
     for (let last = this.lists.at(-1); last !== undefined && last.length < 2 * list.length; ) {
@@ -209,11 +216,11 @@ function merged(a: readonly string[], b: readonly string[]): string[] {
 
 // What a flush writes: the state at the end of a slot, as operations in pages.
 
-/** Operations that are made in one turn: a fraction of a millisecond. */
+/** The number of operations generated in one event loop turn, which takes a fraction of a millisecond. */
 const PAGE_OPS = 256;
 
 export interface FrozenState {
-  /** Without the kept history, which is known only when the flush is written. */
+  /** Does not account for the retained history, which is known only when the flush is written. */
   readonly head: StateHead;
   readonly layer: Layer;
   readonly history: HistoryLayer;
@@ -221,7 +228,7 @@ export interface FrozenState {
   readonly tables: readonly Iterable<StoreOp>[];
 }
 
-/** Makes the operations of a flush, except for the head. `flushed` is the revision on disk. */
+/** Generates the operations of a flush, except for the head. `flushed` is the latest revision on disk. */
 export function* operationsOf(
   { head, layer, tables }: FrozenState,
   history: HistoryRecords,
@@ -236,7 +243,7 @@ export function* operationsOf(
     if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
   }
   for (const key of layer.swept()) {
-    // That they are absent is not kept in the cache, because there are so many.
+    // Their absence is not cached, because there are so many of them.
     writeBack.cache.forget(key);
     yield { key: kvKey(prefix, key), value: null };
   }

@@ -1,66 +1,69 @@
 /**
- * Finds the last change before a moment, by wall clocks that may have been wrong.
+ * The time index: finds the last change before a point in time, using wall clocks that may have been wrong.
  *
- * Each batch has two times. **Cluster time** never jumps, but it stands still while nobody leads, and runs up to some percent
- * slow. The **wall clock** of the leader is what people go by, but it may be set, and the next leader has another one.
+ * Each batch has two timestamps. **Cluster time** never jumps, but it stops while there is no leader, and runs slow by
+ * up to a few percent. The leader's **wall clock** is what users refer to, but it can be stepped, and the next leader
+ * has a different one.
  *
- * **Spans.** As long as both go on alike, one wall clock was in use and nobody set it. Where they do not, a new span begins.
+ * **Spans.** As long as both advance at the same rate, a single wall clock was in use and was not stepped. Where they
+ * diverge, a new span begins.
  *
- * **Which clocks were right.** Real time passes at least as fast as cluster time. So if two spans are too close to each other
- * by their wall clocks, one of the clocks was wrong. If they are too far apart, the cluster stood still in between, or one was
- * wrong. The explanation with the fewest faults counts, where each clock that was set wrong is a fault, and each time that
- * the cluster stood still. So a clock that was ahead for some seconds is found by what came before and after it. A wrong span
- * gets its times from its neighbours.
+ * **Which clocks were correct.** Real time passes at least as fast as cluster time. So if two spans are too close
+ * together by their wall clocks, one of the clocks was wrong. If they are too far apart, either the cluster was down in
+ * between, or one clock was wrong. The explanation with the fewest faults wins, where each wrongly set clock and each
+ * outage counts as one fault. A clock that was ahead for a few seconds is thus detected from what came before and after
+ * it. The times of a wrong span are derived from its neighbors.
  *
- * Where explanations are equally good, and it matters, all their changes are returned.
+ * If several explanations are equally good and lead to different changes, all of those changes are returned.
  */
 
-/** What two clocks showed at the same time. */
+/** Simultaneous readings of the two clocks. */
 export interface Stamp {
-  /** 0: not known, as in the history of older releases. */
+  /** 0 if unknown, as in the history written by older releases. */
   readonly clusterMs: number;
   readonly wallMs: number;
 }
 
-/** Clocks that differ by less count as equal. */
+/** Clocks that differ by less than this are considered equal. */
 const EQUAL_MS = 5_000;
-/** By how much cluster time may run slow: usually, and on an overloaded machine. */
+/** The fraction by which cluster time may run slow: normally, and on an overloaded machine. */
 const SLOW = 0.02;
 const VERY_SLOW = 0.1;
-/** Nobody asks for a moment in a standstill that was shorter. */
+/** Queries are assumed not to target a time within an outage shorter than this. */
 const STANDSTILL_MS = 60_000;
-/** Where the cluster time is not known, a longer time between two changes counts as a standstill, or as a clock that was set. */
+/** Where cluster time is unknown, a gap longer than this between two changes counts as an outage or a clock step. */
 const UNKNOWN_MS = 600_000;
 
 interface Span {
-  /** It has the stamps from `first` to `end` - 1. */
+  /** The span covers the timestamps from `first` to `end` - 1. */
   readonly first: number;
   end: number;
-  /** By how much its wall clock is ahead of the steady time. */
+  /** How far the span's wall clock is ahead of the steady time. */
   readonly aheadMs: number;
-  /** By how much the steady time may be too short until then. */
+  /** How much the steady time may have fallen short up to this span. */
   readonly slowMs: number;
 }
 
-/** Indexes of the spans whose clocks were right. */
+/** The indexes of the spans whose clocks were correct. */
 type Right = readonly number[];
 type Relation = 'same clock' | 'stood still' | 'contradiction';
 
 export class Reckoning {
   readonly #spans: Span[] = [];
   /**
-   * For each stamp the time since the first one: inside a span by its wall clock, which goes right even if it is set wrong,
-   * and between spans by cluster time.
+   * For each timestamp, the time elapsed since the first one. Within a span it is measured by the wall clock, which
+   * runs at the correct rate even if it is set wrong, and between spans by cluster time.
    */
   readonly #steadyMs: number[] = [];
-  /** For each span, how often the clock had changed until then. */
+  /** For each span, the number of clock changes up to that span. */
   readonly #changes: number[] = [];
   readonly #relations = new Map<Span, Map<Span, Relation>>();
 
   /**
-   * @param stamps of changes, in the order of the log. Some may be left out, but not near the moment
-   * @param others stamps of another clock, ascending: that of an archive, or of who asks. The last one is the newest, and
-   *   has a say in which clocks were right
+   * @param stamps the timestamps of changes, in log order. Some may be omitted, but not near the time being searched
+   *   for
+   * @param others ascending timestamps from another clock: an archive's, or the client's. The last one is the newest,
+   *   and takes part in deciding which clocks were correct
    */
   constructor(
     private readonly stamps: readonly Stamp[],
@@ -91,12 +94,15 @@ export class Reckoning {
     }
   }
 
-  /** When the changes were made. */
+  /** The estimated times at which the changes were made. */
   get timesMs(): readonly number[] {
     return this.#timesBy(this.#explain().right, false);
   }
 
-  /** The last change up to `atMs`; several, ascending, where that cannot be decided. -1: it is before the first one. */
+  /**
+   * Returns the index of the last change up to `atMs`, or several in ascending order if that is ambiguous. -1 means
+   * that the time precedes the first change.
+   */
   changesAt(atMs: number): readonly number[] {
     const { faults, right } = this.#explain();
     const ways = [right];
@@ -107,7 +113,7 @@ export class Reckoning {
     }
     const last = this.#lastBy(right, false, atMs);
     if (this.#mayStandStill(last, atMs)) {
-      // Or the clock before was behind, or the one after it ahead.
+      // Alternatively, the earlier clock was behind, or the later one was ahead.
       const isBefore = (i: number): boolean => (this.#spans[i]?.first ?? 0) <= last;
       ways.push(right.filter(isBefore));
       ways.push(right.filter((i) => !isBefore(i)));
@@ -116,16 +122,16 @@ export class Reckoning {
     return [...new Set(found)].sort((one, other) => one - other);
   }
 
-  /** The explanation with the fewest faults. @param must this span was right */
+  /** Finds the explanation with the fewest faults. If a span index is given, that span is assumed to be correct. */
   #explain(must = -1): { readonly faults: number; readonly right: Right } {
     const spans = this.#spans;
-    /** The faults of the spans `from` to `to`, if all of them were wrong. */
+    /** The number of faults if the spans `from` to `to` were all wrong. */
     const wrong = (from: number, to: number): number => {
       if (from > to) return 0;
       if (must >= from && must <= to) return Number.POSITIVE_INFINITY;
       return 1 + (this.#changes[to] ?? 0) - (this.#changes[from] ?? 0);
     };
-    /** For each span, if it was right, the faults up to there and the right span before it. */
+    /** For each span, assuming that it was correct: the number of faults up to it, and the previous correct span. */
     const ways: { readonly faults: number; readonly before: number }[] = [];
     for (const [i, span] of spans.entries()) {
       let best = { faults: wrong(0, i - 1), before: -1 };
@@ -136,7 +142,7 @@ export class Reckoning {
         const faults = (ways[before]?.faults ?? 0) + wrong(before + 1, i - 1) + stoodStill;
         if (faults < best.faults) best = { faults, before };
       }
-      // Of equally good explanations, the one by which most changes have the right time counts.
+      // Among equally good explanations, prefer the one in which the most changes have the correct time.
       const changes = Math.min(span.end, this.stamps.length) - span.first;
       ways.push({ ...best, faults: best.faults - changes / (this.stamps.length + 1) });
     }
@@ -152,8 +158,8 @@ export class Reckoning {
   }
 
   /**
-   * When the changes were made, if these clocks were right. The cluster may have stood still beside a wrong span: before it
-   * (`isLate`), or after it.
+   * Returns when the changes were made, assuming that these clocks were correct. An outage next to a wrong span may
+   * have come before it (`isLate`) or after it.
    */
   #timesBy(right: Right, isLate: boolean): number[] {
     return this.#spans.flatMap((span, i) => {
@@ -169,7 +175,7 @@ export class Reckoning {
     });
   }
 
-  /** Is this moment after the change so late that the cluster must have stood still, if the clocks were right? */
+  /** True if this time is so long after the change that, assuming correct clocks, the cluster must have been down. */
   #mayStandStill(change: number, atMs: number): boolean {
     const [stamp, next] = [this.stamps[change], this.stamps[change + 1]];
     if (stamp === undefined || next === undefined || stamp.clusterMs === 0) return false;
@@ -193,19 +199,22 @@ export class Reckoning {
     return mostMs < moreMs / 2 ? 'contradiction' : 'stood still';
   }
 
-  /** How long the cluster stood still before this change by the other clock. Null: it does not tell. */
+  /**
+   * Returns how long the cluster was down before this change, according to the other clock, or null if that clock gives
+   * no information.
+   */
   #stoodBefore(change: Stamp | undefined): { readonly leastMs: number; readonly mostMs: number } | null {
     const next = this.others.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
     if (next < 1) return null;
     const [before = 0, ...after] = this.others
       .slice(next - 1)
       .map(({ clusterMs, wallMs }) => wallMs - clusterMs);
-    // While an archive catches up, its times are too early.
+    // While an archive is catching up, its times are too early.
     return { leastMs: (after[0] ?? 0) - before, mostMs: Math.max(...after) - before };
   }
 }
 
-/** How much cluster time has passed. */
+/** Returns the cluster time elapsed between two timestamps. */
 function passedBetween(before: Stamp, after: Stamp): number {
   const walledMs = after.wallMs - before.wallMs;
   if (before.clusterMs === 0) return walledMs > UNKNOWN_MS ? 0 : Math.max(0, walledMs);

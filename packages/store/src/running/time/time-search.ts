@@ -1,35 +1,35 @@
 /**
- * Finds the last change before a moment in a long log without reading all of it: the first stamp of each part, and then the
- * parts around the moment.
+ * Finds the last change before a point in time in a long log without reading all of it. It reads the first timestamp of
+ * each part, and then the parts around that time.
  */
 import type { Revision } from '@kvd/protocol';
 import { Reckoning, type Stamp } from './reckoning.js';
 
-/** A log in parts, ascending. */
+/** A log divided into parts, in ascending order. */
 interface StampedParts<S extends Stamp> {
   readonly count: number;
-  /** Undefined: the part has no stamp. */
+  /** Returns undefined if the part has no timestamp. */
   first(part: number): Promise<S | undefined>;
   all(part: number): Promise<PartStamps<S>>;
 }
 
 interface PartStamps<S extends Stamp> {
   readonly stamps: readonly S[];
-  /** What another clock showed at the end of the part, if that is known. */
+  /** The reading of another clock at the end of the part, if known. */
   readonly other?: Stamp | undefined;
 }
 
-/** What is known of the times around a moment. */
+/** The timestamps found around the requested time. */
 interface TimesAround<S extends Stamp> {
-  /** Ascending. Far from the moment, most are left out. */
+  /** In ascending order. Far from the requested time, most are omitted. */
   readonly stamps: readonly S[];
   /** When these changes were made. */
   readonly timesMs: readonly number[];
-  /** Indexes of the last change up to the moment (-1: there is none); several where that cannot be decided. */
+  /** The index of the last change up to the requested time (-1 if there is none), or several if that is ambiguous. */
   readonly found: readonly number[];
 }
 
-/** @param now what the clock of who asks shows; undefined: that of the last part counts */
+/** @param now the client's current clock reading. If undefined, that of the last part is used */
 export async function searchByTime<S extends Stamp>(
   parts: StampedParts<S>,
   now: Stamp | undefined,
@@ -50,7 +50,7 @@ export async function searchByTime<S extends Stamp>(
     const reckoning = new Reckoning(stamps, now === undefined ? others : [...others, now]);
     const found = reckoning.changesAt(atMs);
     const partOf = known.flatMap((each, part) => each.map(() => part));
-    // The part after it tells how long nothing was done.
+    // The following part shows how long there were no changes.
     wanted = found
       .flatMap((index) => [partOf[index] ?? 0, (partOf[index] ?? 0) + 1])
       .filter((part) => part < parts.count && !read.has(part));
@@ -58,7 +58,10 @@ export async function searchByTime<S extends Stamp>(
   }
 }
 
-/** Says that any of these revisions may be meant. `madeMs` null: it is not known. */
+/**
+ * Builds the message that the time is ambiguous between these revisions. A null `madeMs` means that the revision's time
+ * is unknown.
+ */
 export function uncertainText(
   atMs: number,
   choices: readonly { readonly revision: Revision; readonly madeMs: number | null }[],

@@ -1,29 +1,32 @@
 /**
- * Runs a program that reads a disk, in a process of its own. LevelDB may end its process at a damaged table, and
- * a call to a disk that does not answer cannot be ended at all, except with the process.
+ * Runs a program that reads a disk in a child process, with a watchdog. LevelDB may crash its process on a corrupt
+ * table, and a system call to an unresponsive disk can be canceled only by killing the process.
  *
- * Rule: how the process ended proves nothing about the data, and neither does its silence. Only what it printed
- * counts. It prints a JSON object a line: `{"at":"log/000005.log"}` before it reads something, and an empty one
- * while it works.
+ * Rule: neither how the process exited nor its silence proves anything about the data. Only what it printed counts. It
+ *   prints one JSON object per line: `{"at":"log/000005.log"}` before it reads something, and an empty one as a
+ *   heartbeat while it works.
  */
 import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import { StoreError } from '../../errors.js';
 
-/** Is told what is waited for, and for how long already; and null once the disk has answered. */
+/** Called with what is being waited for and the time waited so far, and with null once the disk has responded. */
 export type OnWait = (reason: string | null, waitedMs?: number) => void;
 
 export interface Patience {
   readonly onWait?: OnWait | undefined;
-  /** Ends the waiting: what waits throws the reason of the signal. */
+  /** Aborts the wait: the waiting operation throws the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** `done`: it came to its end. `crashed`: by a fault in it. `stopped`: something else ended it, or it was silent. */
+/**
+ * `done`: the process ran to completion. `crashed`: it died of an internal fault. `stopped`: something else terminated
+ * it, or it timed out without output.
+ */
 export interface Ended {
   readonly type: 'done' | 'crashed' | 'stopped';
   readonly wasSilent: boolean;
-  /** For people; empty if it is done. */
+  /** Human-readable reason; empty for `done`. */
   readonly how: string;
 }
 
@@ -35,11 +38,11 @@ export interface Reading extends Patience {
   readonly onLine: (line: Readonly<Record<string, unknown>>) => void;
 }
 
-/** A step that takes longer is told. */
+/** A step that takes longer than this is reported to `onWait`. */
 const STEP_MS = 10_000;
 const STDERR_CHARS_MAX = 64 * 1024;
 const HOW_CHARS_MAX = 200;
-/** Signals that end a process with a bug. Other signals come from people, or from a system without memory. */
+/** Signals that indicate a crash. Other signals come from an operator, or from a system that is out of memory. */
 const CRASHES: readonly (NodeJS.Signals | null)[] = [
   'SIGABRT',
   'SIGSEGV',
@@ -48,24 +51,27 @@ const CRASHES: readonly (NodeJS.Signals | null)[] = [
   'SIGFPE',
   'SIGTRAP',
 ];
-/** What a process says that got no memory, thread or file. LevelDB and Node.js abort then. */
+/**
+ * Messages of a process that ran out of memory, threads or file descriptors. LevelDB and Node.js abort in that case.
+ */
 export const LACKS =
   /out of memory|heap limit|allocation failed|bad_alloc|cannot allocate|temporarily unavailable|too many open files|EAGAIN|EMFILE|ENFILE|ENOMEM/i;
 
-/** They may be in a call that no closed stdin ends. */
+/** Children to kill on exit: they may be blocked in a system call that closing stdin does not interrupt. */
 const running = new Set<ChildProcess>();
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL');
 });
 
-/** @throws StoreError io: the program cannot be started at all; the reason of the signal */
+/** @throws StoreError io: the program cannot be started at all; or the signal's reason, on abort */
 export async function readInProcess(reading: Reading): Promise<Ended> {
   const { program = process.execPath, args, silentMsMax, onLine, onWait, signal } = reading;
   signal?.throwIfAborted();
   const { NODE_OPTIONS: _, ...env } = process.env;
   let child: ChildProcessWithoutNullStreams;
   try {
-    // It ends when its stdin closes, that is when this process ends. Otherwise it would keep the directory locked.
+    // The child exits when its stdin closes, that is, when this process exits. Otherwise it would keep the directory
+    // locked.
     child = spawn(program, args, { env, stdio: 'pipe' });
     const failed = new Promise((_resolve, reject) => child.once('error', reject));
     if (child.pid === undefined) await failed;

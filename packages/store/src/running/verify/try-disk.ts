@@ -1,6 +1,6 @@
 /**
- * Finds out whether a disk is there. An error of reading in one place is damage. When there are errors everywhere, the
- * disk is away, and nothing is known about the data.
+ * A disk health check, which distinguishes corruption from an unreachable disk. A read error in one place is
+ * corruption. If there are errors everywhere, the disk is unreachable (`away`), and nothing is known about the data.
  */
 import { readdirSync, readSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,13 +11,14 @@ import { writeSynced } from '../../synced-files.js';
 const BYTE = Buffer.alloc(1);
 
 /**
- * Reads from the files of a directory until one of them answers. `writes`: then makes a small file and syncs it, for
- * what was read may come from memory. @throws StoreError away
+ * Reads from the files of a directory until one read succeeds. With `writes`, it then creates and syncs a small file,
+ * because the read may have been served from the page cache.
+ * @throws StoreError away
  */
 export function tryDisk(directory: string, writes: boolean): void {
   let failure = '';
   for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
-    // Whoever closes a LOCK gives up its own lock on it (POSIX).
+    // Closing any descriptor of a LOCK file releases this process's lock on it (POSIX).
     if (!entry.isFile() || entry.name === 'LOCK') continue;
     const path = join(entry.parentPath, entry.name);
     const problem = problemOf(() => withFile(path, 'r', (file) => readSync(file, BYTE, 0, 1, 0) === 1));
@@ -29,7 +30,10 @@ export function tryDisk(directory: string, writes: boolean): void {
   if (failure !== '') throw new StoreError('away', `the disk answers nothing (${failure})`);
 }
 
-/** Empty: the disk did it. Null: that is not known, as with an empty file, or without the rights. */
+/**
+ * The disk's error message, or empty on success. Null if the result is inconclusive, as with an empty file or missing
+ * permissions.
+ */
 function problemOf(task: () => boolean): string | null {
   try {
     return task() ? '' : null;

@@ -1,15 +1,16 @@
 /**
- * Verifies the parts of a data directory at a start, for as long as it takes.
+ * Verifies the parts of a data directory at startup, retrying until there is a verdict.
  *
- * Rule: only what was read and found wrong is damage. A check that was silent, or ended early, proves nothing: the
- *   disk may come back later than the machine, and LevelDB also ends its process when it gets no thread. Then our own
- *   code reads the files. If it finds nothing wrong either, the check begins again.
- * Why it matters: a replica that sets its log aside has lost its vote. The disks of several may wait at the same time.
+ * Rule: only data that was read and found wrong counts as damage. A check that timed out or exited early proves
+ *   nothing: the disk may come back later than the machine, and LevelDB also aborts when it cannot create a thread. In
+ *   that case our own code reads the files. If it finds nothing wrong either, the check is retried.
+ * Why it matters: a replica that quarantines its log has lost its vote. The disks of several replicas may be
+ *   unresponsive at the same time.
  */
 import type { StorePart, Verdict } from '../directory/directory-disk.js';
 import type { StoreErrorKind } from '../../errors.js';
 
-/** A line that a check prints. With a kind it is a verdict. */
+/** A line that a check prints. A line with a `kind` is a verdict. */
 export interface Report {
   readonly part?: StorePart;
   readonly kind?: 'ok' | StoreErrorKind;
@@ -19,16 +20,17 @@ export interface Report {
 export interface Check {
   readonly reports: readonly Report[];
   readonly wasSilent: boolean;
-  /** How it ended before its end; empty if it did not. */
+  /** Why the check ended early; empty if it ran to completion. */
   readonly how: string;
 }
 
 export interface Checks {
-  /** How long a check may be silent at first. */
+  /** Initial inactivity timeout of a check. */
   readonly silentMsMax: number;
   /**
-   * Runs a check. `files`: without LevelDB. It then finds damage, but cannot say that all is well.
-   * @throws DirectoryError locked; StoreError: the disk refused for another reason than damage
+   * Runs a check. In `files` mode it runs without LevelDB, and can then find damage but cannot confirm that the data is
+   * intact.
+   * @throws DirectoryError locked; StoreError: the disk failed for a reason other than damage
    */
   run(parts: readonly StorePart[], how: 'whole' | 'files', silentMsMax: number): Promise<Check>;
   pause(ms: number): Promise<void>;
@@ -36,13 +38,13 @@ export interface Checks {
 }
 
 const PAUSE_MS = 1_000;
-/** The pauses, and the silence that a check may keep, double until they are this many times as long. */
+/** Exponential backoff: the retry delay and the inactivity timeout double, up to this factor. */
 const PATIENCE_MAX = 4;
 
 export class Verification {
   constructor(private readonly checks: Checks) {}
 
-  /** @throws as Checks.run */
+  /** @throws the same errors as CheckRunner.run */
   async verdict(parts: readonly StorePart[]): Promise<Verdict> {
     const { checks } = this;
     for (let patience = 1; ; patience = Math.min(2 * patience, PATIENCE_MAX)) {
@@ -60,14 +62,14 @@ export class Verification {
     }
   }
 
-  /** Null: the check does not say. */
+  /** Null if the check is inconclusive. */
   judge(parts: readonly StorePart[], { reports }: Check): Verdict | null {
     const damage = { log: null as string | null, state: null as string | null };
     for (const part of parts) {
       const verdict = reports.find((report) => report.part === part && report.kind !== undefined);
       if (verdict === undefined) return null;
       if (verdict.kind === 'damaged') damage[part] = `${part}/: ${verdict.reason ?? 'damaged'}`;
-      // Without its log, a state is set aside too, so it need not be checked.
+      // If the log is damaged, the state is quarantined too, so it need not be checked.
       if (damage.log !== null) break;
     }
     return { logDamage: damage.log, stateDamage: damage.state };

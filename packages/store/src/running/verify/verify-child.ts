@@ -1,6 +1,6 @@
 /**
- * Checks a data directory in a process of its own (verify-main.ts). Tells damage from other reasons to fail: a
- * directory in use, a disk that refuses or does not answer.
+ * Verifies a data directory in a child process (verify-main.ts). Distinguishes corruption from other failures: a
+ * directory in use, or a disk that returns errors or is unresponsive.
  */
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -10,13 +10,15 @@ import { DirectoryError, damaged, StoreError } from '../../errors.js';
 import { type Patience, readInProcess } from './reader-process.js';
 import { type Check, type Report, Verification } from './verification.js';
 
-/** The built file, also when this module runs from its source. */
+/** The compiled file, even when this module runs from source. */
 const MAIN = fileURLToPath(new URL('../../../dist/running/verify/verify-main.js', import.meta.url));
-/** Heap of the process, whatever NODE_OPTIONS gives the daemon. */
+/** Heap limit of the child, regardless of the daemon's NODE_OPTIONS. */
 const HEAP_MIB_MAX = 4_096;
-/** A process at work prints a line each 5 s, and while it reads a large file at its end. */
+/**
+ * Inactivity timeout. A working child prints a line every 5 s or, while it reads a large file, at the end of that file.
+ */
 const SILENT_MS_MAX = 20_000;
-/** Files that this process reads itself before it starts another one for the rest. */
+/** Files that this process reads itself before it starts a child for the rest. */
 const SMALL_FILES = [
   'identity.json',
   'acknowledged',
@@ -27,12 +29,12 @@ const SMALL_FILES = [
 ];
 const PAUSE_MS = 1_000;
 
-/** What the process is to do (verify-main.ts). */
+/** The task that the child runs (verify-main.ts). */
 export type Task = 'start' | 'records' | 'files' | 'tables' | 'disk';
 
 /**
- * Verifies parts for as long as it takes (verification.ts).
- * @throws DirectoryError locked; StoreError: the disk refused for another reason than damage
+ * Verifies parts, retrying until there is a verdict (verification.ts).
+ * @throws DirectoryError locked; StoreError: the disk failed for a reason other than damage
  */
 export async function verifyInChild(
   directory: string,
@@ -57,7 +59,7 @@ export async function verifyInChild(
 }
 
 /**
- * Compares the tables of a state that is in use with their checksums, at low priority. `signal` ends it.
+ * Verifies the table checksums of a state that is in use, at low priority. `signal` aborts it.
  * @throws StoreError damaged; any other: the check could not run
  */
 export async function checkTablesInChild(directory: string, signal: AbortSignal): Promise<void> {
@@ -73,8 +75,8 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
 }
 
 /**
- * Waits until the disk shows that it is there: it takes a synced write, and some file can be read.
- * @throws StoreError away: it refuses both
+ * Waits until the disk proves responsive: it accepts a synced write, and some file can be read.
+ * @throws StoreError away: the disk fails this probe
  */
 export async function mustAnswer(directory: string, patience: Patience): Promise<void> {
   for (;;) {
@@ -87,8 +89,9 @@ export async function mustAnswer(directory: string, patience: Patience): Promise
 }
 
 /**
- * Waits until the small files can be read. A call that hangs would stop this process, signals and all. `cat` begins
- * sooner than a Node.js. Its errors do not matter, for the same files are read again.
+ * Waits until the small files can be read. It uses a child process, because a hanging system call would block this one,
+ * including its signal handlers. `cat` starts faster than Node.js. Its errors do not matter, because the same files are
+ * read again.
  */
 export async function untilItAnswers(directory: string, patience: Patience): Promise<void> {
   const args = SMALL_FILES.map((name) => join(directory, name));

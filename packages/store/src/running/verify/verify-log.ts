@@ -1,7 +1,7 @@
 /**
- * Verifies a log at start (ARCHITECTURE, "The log"): one pass tells a log that kept everything it
+ * Verifies a log at startup (ARCHITECTURE, "The log"): a single pass distinguishes a log that kept everything it
  * acknowledged from one that may have lost a promise. It never repairs. In kvd it runs in a child process
- * (verify-main.ts), because LevelDB may end the process at a damaged table.
+ * (verify-main.ts), because LevelDB may crash on a corrupt table.
  */
 import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -11,7 +11,7 @@ import { damaged } from '../../errors.js';
 import { checkedEntry, loadLog, lostEnd } from '../log/log-loader.js';
 import { entryKey, type Marker } from '../log/log-records.js';
 
-/** The entries of one write: as its marker names them, and as they were found. */
+/** Count and checksum of the entries of one write: as listed in its marker, and as found. */
 interface Tally {
   readonly named: number;
   readonly checksum: number;
@@ -20,8 +20,8 @@ interface Tally {
 }
 
 /**
- * Checks that the markers have no gap and reach `acknowledged`, and that every record that a marker owns is
- * there and whole. Errors: StoreError damaged, with the reason.
+ * Checks that the markers have no gaps and reach `acknowledged`, and that every record that a marker owns is present
+ * and intact. Errors: StoreError damaged, with the reason.
  */
 export function verifyLog(
   store: OrderedStore,

@@ -2,11 +2,11 @@
  * The verification process: `node verify-main.js DIRECTORY TASK [log] [state]`. It prints a verdict on each part
  * (verification.ts), and must never create or repair anything.
  *
- *     start     reads the files, opens each database and checks it. LevelDB may end the process
- *     records   opens each database and checks every record, whatever the files are like
- *     files     opens none, and compares all blocks of the tables with their checksums
+ *     start     reads the files, then opens each database and checks it. LevelDB may crash the process
+ *     records   opens each database and checks every record, regardless of the condition of the files
+ *     files     opens no database, and verifies the checksums of all table blocks
  *     tables    the same for a state that a replica has open, at low priority
- *     disk      says whether the disk answers at all
+ *     disk      reports whether the disk responds at all
  */
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { constants, setPriority } from 'node:os';
@@ -34,37 +34,37 @@ import type { Report } from './verification.js';
 import { verifyLogPart, verifyStatePart } from './verify-parts.js';
 
 /**
- * A state up to this size is checked record by record at every start. Of a larger one, only the tables are
- * compared with their checksums, and the scrub checks the records later. A state that an earlier release
- * wrote is checked record by record once, whatever its size.
+ * A state up to this size is checked record by record at every startup. For a larger one, only the table checksums are
+ * verified, and the scrub checks the records later. A state that an earlier release wrote is checked record by record
+ * once, whatever its size.
  */
 const WHOLE_STATE_BYTES_MAX = 16 * 1024 * 1024;
 const ALIVE_MS = 5_000;
 /**
- * Pauses between tables, in multiples of the time that reading one took. So a replica at work has the disk
- * for four fifths of the time.
+ * The pause after each table, as a multiple of the time that it took to read. This leaves the disk to the running
+ * replica for four fifths of the time.
  */
 const REST = 4;
 /**
- * Errors of the file system that mean damage: a file is missing, is no file, or is shorter than LevelDB
- * expects (reading a mapped table beyond its end is an invalid argument). All other errors are about the disk
- * or its limits. A quota that is used up must not cost a replica its vote.
+ * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
+ * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
+ * exhausted quota must not cost a replica its vote.
  */
 const DAMAGE = /no such file|invalid argument|is a directory|not a directory/i;
 
 const [directory, task, ...parts] = process.argv.slice(2) as [string, Task, ...StorePart[]];
 
-// The parent has ended, and its successor may be waiting for the directory. Nothing else comes on stdin.
+// The parent has exited, and its successor may be waiting for the directory. Stdin is used for nothing else.
 const onOrphaned = (): void => process.exit(1);
 process.stdin.on('close', onOrphaned).resume();
-// Ctrl-C reaches the whole process group. The parent decides when the child ends.
+// Ctrl-C reaches the whole process group. The parent decides when the child exits.
 process.on('SIGINT', () => {});
 
 function report(line: Report | { readonly at?: string }): void {
   process.stdout.write(`${JSON.stringify(line)}\n`);
 }
 
-/** Says what is read next, in case that it takes long. */
+/** Reports the path that is read next, in case the read takes long. */
 function reads(path: string): void {
   report({ at: relative(directory, path) });
 }
@@ -87,8 +87,8 @@ async function verifyPart(part: StorePart): Promise<void> {
 }
 
 /**
- * Reads all files before LevelDB opens the database. At a page that cannot be read, LevelDB ends the process or
- * silently drops the rest of the file.
+ * Reads all files before LevelDB opens the database. On an unreadable page, LevelDB crashes the process or silently
+ * drops the rest of the file.
  */
 async function checkFiles(part: StorePart, rest: number): Promise<void> {
   for (const name of part === 'log' ? [part] : [part, 'values']) {
@@ -98,12 +98,12 @@ async function checkFiles(part: StorePart, rest: number): Promise<void> {
     // A flipped bit in a table of the log matters only where a record is. The records have checksums of their own.
     const isLog = part === 'log' && task === 'start';
     if (!isLog) await checkTables(folder, rest, (table) => reads(join(folder, table)));
-    // Write-ahead files of a database in use come and go.
+    // The WAL files of an open database may be created and deleted at any time.
     const files = task === 'tables' ? [] : liveWriteAheadFiles(folder);
     for (const file of [...(isLog ? liveTables(folder) : []), ...files]) {
       reads(join(folder, file));
       checkReadable(`${name}/${file}`, join(folder, file));
-      // Lets the timer tell the parent that the child is alive.
+      // Yield, so that the heartbeat timer can fire.
       await setImmediate();
     }
   }
@@ -119,7 +119,7 @@ function readSide(): number {
   }
 }
 
-/** True if our own code threw the error over a malformed record, not the disk and not LevelDB. */
+/** True if the error was thrown by our own code for a malformed record, not by the disk or LevelDB. */
 function isOurs(error: unknown): boolean {
   return !(error instanceof StoreError) && error instanceof Error && !('errno' in error);
 }
@@ -145,11 +145,11 @@ async function main(): Promise<void> {
     } catch (error) {
       const failure = asStoreError(error);
       const { kind, message } = failure;
-      // The process ends without a verdict, and the caller looks further.
+      // Exit without a verdict, so that the caller investigates further.
       if (kind === 'io' && (LACKS.test(message) || isUnreadable(failure))) throw error;
       const isDamage = kind === 'damaged' || (kind === 'io' && (DAMAGE.test(message) || isOurs(error)));
       report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
-      // Without its log, a state is set aside too, so it need not be checked.
+      // If the log is damaged, the state is quarantined too, so it need not be checked.
       if (part === 'log') break;
     }
   }

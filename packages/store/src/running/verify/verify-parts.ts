@@ -1,6 +1,6 @@
 /**
- * Checks the parts of a data directory, given as open databases. In kvd a child process does so on LevelDB
- * (verify-main.ts), the simulator in memory.
+ * Verifies the parts of a data directory, given as open databases. kvd runs this on LevelDB in a child process
+ * (verify-main.ts); the simulator runs it in memory.
  */
 import type { Done } from '@kvd/replica';
 import type { OrderedStore } from '../../database/ordered-store.js';
@@ -11,7 +11,7 @@ import { WriteAhead } from '../log/write-ahead.js';
 import { loadState, scrubState } from '../state/state-loader.js';
 import { verifyLog } from './verify-log.js';
 
-/** First completes the database from the write-ahead file, as LevelDB does from its own when it is opened. */
+/** First replays the WAL into the database, as LevelDB does with its own WAL on open. */
 export function verifyLogPart(
   store: OrderedStore,
   side: Pick<SideFile, 'read'>,
@@ -31,7 +31,7 @@ export function verifyLogPart(
   });
 }
 
-/** `whole`: also reads every record and compares the content hash. Takes longer the larger the state is. */
+/** With `whole`, also reads every record and compares the content hash, which takes longer the larger the state is. */
 export function verifyStatePart(store: OrderedStore, whole: boolean, done: Done<void>): void {
   loadState(store, (error) => {
     if (error !== null || !whole) return done(error, undefined);

@@ -1,6 +1,6 @@
 /**
- * Runs the kvd processes of a drill in a scratch directory: starts, kills, pauses and stops them, and reads their
- * state. Notices when one ends that nobody ended. They end with this process.
+ * Manages the kvd processes of a drill in a scratch directory: starts, kills, pauses and stops them, and reads their
+ * status. Detects unexpected exits. The processes are killed when this process exits.
  */
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -16,7 +16,7 @@ const KVD = fileURLToPath(new URL('../../../../../bin/kvd', import.meta.url));
 const HOST = '127.0.0.1';
 const POLL_MS = 25;
 const ASK_MS = 1_000;
-/** kvd ends within 5 s of SIGTERM. This leaves time for a busy machine. */
+/** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
 const STOP_MS = 10_000;
 const LOG_TAIL_LINES = 2;
 
@@ -27,7 +27,7 @@ export interface ReplicaState {
   /** Missing before the cluster is founded. */
   readonly clusterId?: string | null;
   readonly leader: number | null;
-  /** The ballot that it has promised last, as in `3.1`. */
+  /** Its most recently promised ballot, such as `3.1`. */
   readonly ballot: string;
   readonly chosenThrough: number;
   readonly appliedThrough: number;
@@ -43,13 +43,13 @@ export type Test = () => boolean | Promise<boolean>;
 export class DrillCluster {
   /** The replicas that are not removed. */
   ids: readonly number[];
-  /** HOST:PORT of each replica. A replacement takes the place of the replica that it replaces, in this very array. */
+  /** HOST:PORT of each replica. When a replica is replaced, this array is updated in place. */
   readonly endpoints: string[];
-  /** Describes for people the processes that ended by themselves. */
+  /** Descriptions of the processes that exited unexpectedly. */
   readonly surprises: string[] = [];
   /** The data directories that are not in `dir`. Set them before the first start. */
   readonly homes = new Map<number, string>();
-  /** More environment for the process of a replica. */
+  /** Additional environment variables for the process of a replica. */
   environment?: (id: number) => NodeJS.ProcessEnv;
   /** HOST:PORT of replica N is at index N - 1. */
   private readonly addresses: string[];
@@ -86,7 +86,7 @@ export class DrillCluster {
     return id;
   }
 
-  /** Expects a replica to be removed and to end. `successor` takes its place in the endpoints. */
+  /** Expects a replica to be removed and to exit. `successor` takes its place in the endpoints. */
   release(id: number, successor?: number): void {
     this.asked.add(this.child(id));
     this.ids = this.ids.filter((other) => other !== id);
@@ -100,7 +100,7 @@ export class DrillCluster {
 
   /** Copies the data directories of another cluster with the same size and ports. */
   adopt(templateDir: string): void {
-    // The reserve file only holds room. A replica makes it again.
+    // The reserve file only reserves disk space, and the replica recreates it.
     const filter = (file: string): boolean => path.basename(file) !== 'reserve';
     for (const id of this.ids)
       cpSync(path.join(templateDir, `replica-${id}`), this.dataDir(id), { recursive: true, filter });
@@ -116,7 +116,7 @@ export class DrillCluster {
         : ['--join', others.join(','), '--listen', this.address(id)];
     const args = [KVD, '--id', String(id), ...wayIn, '--data', this.dataDir(id)];
     if (dial !== '') args.push('--dial', dial);
-    // KVD_ variables are meant for other replicas. The level is set because the log is examined.
+    // Inherited KVD_ variables are meant for other replicas. The log level is fixed because drills inspect the log.
     const inherited = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_')),
     );
@@ -179,7 +179,7 @@ export class DrillCluster {
     return replies.filter(({ status }) => status === 200).map(({ body }) => JSON.parse(body) as ReplicaState);
   }
 
-  /** Do all these replicas answer, and are they so? */
+  /** Returns true if all these replicas respond and satisfy the predicate. */
   async areAll(isSo: (state: ReplicaState) => boolean, ids: readonly number[] = this.ids): Promise<boolean> {
     return (await this.states(ids)).filter(isSo).length === ids.length;
   }
@@ -194,7 +194,7 @@ export class DrillCluster {
     return this.ids.map((id) => `replica ${id}: ${this.tail(id)}`).join('\n');
   }
 
-  /** Polls `isSo`. Returns false when it takes too long, or when a process ends that should not. */
+  /** Polls the predicate. Returns false on timeout, or if a process exits unexpectedly. */
   async waitFor(timeoutMs: number, isSo: Test): Promise<boolean> {
     const deadlineMs = performance.now() + timeoutMs;
     while (!(await isSo())) {
@@ -204,7 +204,10 @@ export class DrillCluster {
     return true;
   }
 
-  /** As waitFor(). @throws Error instead of returning false */
+  /**
+   * Like waitFor().
+   * @throws Error instead of returning false
+   */
   async expect(timeoutMs: number, isSo: Test, complaint: () => string): Promise<void> {
     if (!(await this.waitFor(timeoutMs, isSo))) throw new Error(this.surprises[0] ?? complaint());
   }
@@ -245,7 +248,7 @@ export class DrillCluster {
   }
 }
 
-/** Below the ports that systems assign, so that no program takes the port of a replica that is down. */
+/** Below the ephemeral port range, so that no other program takes the port of a replica that is down. */
 const PORT_MIN = 20_000;
 const PORT_SPAN = 10_000;
 const ATTEMPTS = 100;

@@ -5,10 +5,10 @@ export interface HttpCall extends RequestInit {
 }
 
 export interface HttpReply {
-  /** Without an answer: `refused` when the request certainly never reached the replica, else `lost`. */
+  /** If there was no response: `refused` if the request definitely never reached the replica, otherwise `lost`. */
   readonly status: number | 'refused' | 'lost';
   readonly headers?: Headers;
-  /** Without an answer: why. */
+  /** The response body, or the reason if there was no response. */
   readonly body: string;
 }
 
@@ -26,7 +26,7 @@ export async function request(address: string, call: HttpCall, timeoutMs: number
   }
 }
 
-/** Says what went wrong. */
+/** Describes a failed request. */
 export function errorOf({ status, body }: HttpReply): string {
   return typeof status === 'number' ? `HTTP ${status} ${body.trim()}` : body;
 }

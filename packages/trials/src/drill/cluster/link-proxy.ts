@@ -1,34 +1,34 @@
 /**
- * A TCP proxy for what one replica says to another. One replica dials it in place of the other. It can delay
- * what passes, slow it down to the speed of a narrow line, hold it back as a broken cable does (nothing
- * arrives, and nothing is closed), or reset the connection.
+ * A fault-injecting TCP proxy for the traffic from one replica to another. The sender dials the proxy instead of its
+ * peer. The proxy can add latency, limit bandwidth, hold traffic back like a broken cable (nothing arrives and nothing
+ * is closed), or reset the connection.
  *
- * Replicas tell clients the addresses that they know, so clients may come here, too. Only requests for /peer
- * are affected, unless the proxy was opened for all. It never changes, loses or reorders a byte of a
- * connection that it does not end.
+ * Replicas pass the addresses they use on to clients, so clients may connect here too. Only requests for /peer are
+ * affected, unless the proxy was opened for all connections. It never alters, drops or reorders bytes on a connection
+ * that it does not terminate.
  */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 
 const HOST = '127.0.0.1';
-/** Bytes of one side that may wait here before the proxy stops reading from it. */
+/** Bytes buffered in one direction before the proxy stops reading from that side. */
 const HELD_BYTES_MAX = 4 * 1024 * 1024;
-/** The limit for a narrow line, which would otherwise take in data like a wide one. */
+/** The buffer limit for a bandwidth-limited link, which would otherwise accept data as fast as an unlimited one. */
 const NARROW_BYTES_MAX = 64 * 1024;
 
 /** What happens to the bytes on a link. */
 export type Condition =
   | { readonly type: 'open' }
-  /** Nothing passes. Connections stay open, and new ones get no answer. */
+  /** Nothing passes. Connections stay open, and new ones get no response. */
   | { readonly type: 'held' }
-  /** Each piece is late by delayMs to delayMs + jitterMs. The order stays. */
+  /** Each chunk is delayed by delayMs to delayMs + jitterMs. Order is preserved. */
   | { readonly type: 'slow'; readonly delayMs: number; readonly jitterMs: number }
-  /** Each connection carries this many bytes a second. */
+  /** Each connection is limited to this many bytes per second. */
   | { readonly type: 'narrow'; readonly bytesPerS: number };
 
 export const OPEN: Condition = { type: 'open' };
 
-/** What a proxy counts of its work. */
+/** The counters that a proxy keeps of the faults it has injected. */
 export const EFFECTS = {
   held: 'pieces held back',
   late: 'pieces made late',
@@ -43,7 +43,7 @@ export class LinkProxy {
 
   private constructor(
     private readonly server: Server,
-    /** New connections are carried on to this port. */
+    /** New connections are forwarded to this port. */
     public targetPort: number,
     readonly random: () => number,
     readonly isForAll: boolean,
@@ -51,7 +51,7 @@ export class LinkProxy {
     server.on('connection', (socket) => this.pairs.add(new Pair(this, socket)));
   }
 
-  /** Listens on a free port of the loopback. `whom` says whose connections are affected. */
+  /** Listens on a free loopback port. `whom` selects the connections that are affected. */
   static async open(
     targetPort: number,
     random: () => number,
@@ -71,7 +71,7 @@ export class LinkProxy {
     for (const { pumps } of this.pairs) for (const pump of pumps) pump.proceed();
   }
 
-  /** Ends all present connections. Both ends notice at once. */
+  /** Resets all current connections. Both ends notice immediately. */
   reset(): void {
     for (const pair of this.pairs) {
       if (!pair.isSubject) continue;
@@ -86,11 +86,9 @@ export class LinkProxy {
   }
 }
 
-/** An incoming connection and the one that carries it on. */
+/** An incoming connection and its upstream connection. */
 class Pair {
-  /**
-   * True when the condition applies to this connection. Known with its first bytes, before anything comes back.
-   */
+  /** True if the link condition applies to this connection. Determined from its first bytes, before any response. */
   isSubject: boolean;
   /** One for each direction. */
   readonly pumps: readonly Pump[];
@@ -117,10 +115,10 @@ class Pair {
   }
 }
 
-/** Something on its way: bytes, their orderly end, or the news that the connection broke. */
+/** An item in flight: data, an orderly end of stream, or a connection failure. */
 type Piece = Buffer | 'end' | 'broken';
 
-/** Moves the bytes of one direction of a connection. */
+/** Forwards the bytes of one direction of a connection. */
 class Pump {
   private readonly waiting: { readonly piece: Piece; readonly dueMs: number }[] = [];
   private waitingBytes = 0;
@@ -139,7 +137,7 @@ class Pump {
     to.on('drain', () => this.resume());
   }
 
-  /** Passes on what is due under the present condition. */
+  /** Forwards whatever is due under the current condition. */
   proceed(): void {
     clearTimeout(this.timer);
     const { condition } = this.pair;
@@ -174,7 +172,7 @@ class Pump {
     if (this.isFull) this.from.pause();
   }
 
-  /** When a piece that arrives now may go on. Never before an earlier one. */
+  /** When a chunk that arrives now may be forwarded. Never before an earlier chunk. */
   private dueMs(condition: Condition, bytes: number): number {
     const now = performance.now();
     if (condition.type === 'narrow')

@@ -1,6 +1,6 @@
 /**
- * Controls the links between the replicas of a drill, with a proxy for every ordered pair. A replica sends
- * only on connections that it dialled, so the proxy from a to b carries exactly what a says to b.
+ * Controls the network links between the replicas of a drill, with one proxy per ordered pair. A replica sends only on
+ * connections that it dialed, so the proxy from a to b carries exactly the messages from a to b.
  */
 import { type Condition, type Effect, LinkProxy, OPEN } from './link-proxy.js';
 
@@ -38,13 +38,13 @@ export class Network {
     for (const a of from) for (const b of to) if (a !== b) this.link(a, b).set(condition);
   }
 
-  /** Cuts all links between two groups, or gives them another condition. */
+  /** Partitions two groups from each other, or sets another condition on all links between them. */
   part(one: readonly number[], other: readonly number[], condition = HELD): void {
     this.set(one, other, condition);
     this.set(other, one, condition);
   }
 
-  /** Ends the connections between two replicas, in both directions. */
+  /** Resets the connections between two replicas, in both directions. */
   reset(a: number, b: number): void {
     this.link(a, b).reset();
     this.link(b, a).reset();

@@ -1,4 +1,7 @@
-/** Founds an empty cluster on disk once. Every drill starts from a copy, and saves the founding. */
+/**
+ * Founds an empty cluster on disk once, as a template. Every drill starts from a copy, which saves the time of
+ * founding.
+ */
 import path from 'node:path';
 import { NotBegun } from '../../index.js';
 import { messageOf } from '../../words.js';
@@ -13,7 +16,7 @@ export class Templates {
 
   constructor(private readonly dir: string) {}
 
-  /** @throws NotBegun when the cluster cannot be founded */
+  /** @throws `NotBegun` if the cluster cannot be founded */
   async of(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
     const dir = path.join(this.dir, `founded-${replicas}`);
     const port = this.ports.get(replicas) ?? (await freePorts(replicas));

@@ -1,6 +1,6 @@
 /**
- * A drill that sets the wall clocks of replicas, while a lease runs out. It measures by this process's monotonic clock,
- * which no drill changes.
+ * A drill that makes the wall clocks of replicas jump while a lease expires. It measures with this process's monotonic
+ * clock, which no drill changes.
  */
 import { type KvdClient, KvdError } from '@kvd/client';
 import { writeFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ const SEEN_MS = 5_000;
 const OPERATION_MS = 10_000;
 /** Long enough for the clock to jump, and for the jump to be seen. */
 const LEASE_MS = 2_000;
-/** How late the lease may end. There must be a leader, and a busy machine needs time. */
+/** How late the lease may expire. Expiry requires a leader, and a busy machine needs time. */
 const LATE_MS_MAX = 30_000;
 /** The cluster's clock moves in ticks of 20 ms, and one may come right after the request was sent. */
 const TICK_MS = 20;
@@ -25,7 +25,7 @@ export const CLOCKS: readonly DrillRow[] = [
     about:
       'the wall clocks of the leader and of others jump by hours, forward and back: no session and no lease ends early, and a lease that nobody renews ends in time',
     prepare(stage) {
-      // A URL has no blanks, at which NODE_OPTIONS would be split.
+      // A URL contains no spaces, at which NODE_OPTIONS would be split.
       const preload = `--import=${new URL('../tools/shifted-clock.js', import.meta.url).href}`;
       stage.cluster.environment = (id) => ({
         NODE_OPTIONS: `${process.env.NODE_OPTIONS ?? ''} ${preload}`,
@@ -33,7 +33,7 @@ export const CLOCKS: readonly DrillRow[] = [
       });
       setClocks(stage, stage.ids, 0);
     },
-    // The lease must end while the leader's clock says that it is two hours ago.
+    // The lease must expire while the leader's clock is two hours behind.
     inflict: (stage) =>
       stage.repeatWithClient('lease', OPERATION_MS, async (kv, round) => {
         const lease = await grant(kv, `leased/${round}/`);
@@ -61,7 +61,7 @@ export const CLOCKS: readonly DrillRow[] = [
   },
 ];
 
-/** The file that says by how many ms the clock of a replica is off. */
+/** The file that holds the clock offset of a replica, in ms. */
 function clockFile({ cluster }: Stage, id: number): string {
   return path.join(cluster.dir, `replica-${id}.clock`);
 }
@@ -95,13 +95,16 @@ async function checkJump(stage: Stage, id: number): Promise<void> {
 /** A lease with two keys, which is renewed once and then left alone. */
 interface Lease {
   readonly id: number;
-  /** When the grant or the renewal was sent. The cluster begins to count later. */
+  /** When the grant or renewal was sent. The cluster starts counting the TTL later. */
   heldFromMs: number;
   /** The revisions that deleted its keys, and when a watcher saw them. */
   readonly deletions: { readonly revision: number; readonly atMs: number }[];
 }
 
-/** Puts the keys under `prefix`. Tries again when this machine was too slow to attach them. @throws KvdError */
+/**
+ * Grants a lease and attaches keys under `prefix`. Retries if this machine was too slow to attach them before expiry.
+ * @throws KvdError
+ */
 async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
   const fromRevision = (await kv.revision()) + 1;
   const heldFromMs = performance.now();
@@ -111,7 +114,7 @@ async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
     for await (const { type, modRevision: revision } of kv.watch({ prefix, fromRevision }))
       if (type === 'delete' && deletions.push({ revision, atMs: performance.now() }) === 2) return;
   };
-  // It fails when its client is closed. There is nothing more to see then.
+  // The watch fails when its client is closed, by which time it is no longer needed.
   watch().catch(ignoreKvdError);
   try {
     for (const key of ['a', 'b']) await kv.put(prefix + key, '', { lease: id });
@@ -123,7 +126,7 @@ async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
   }
 }
 
-/** On a slow machine the lease may have ended already, and checkEnd() says whether it was its time. */
+/** On a slow machine the lease may have expired already. checkEnd() verifies that it did not expire early. */
 function renew(kv: KvdClient, lease: Lease): Promise<void> {
   const sentMs = performance.now();
   return kv.lease.keepAlive(lease.id).then(() => {

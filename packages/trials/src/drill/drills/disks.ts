@@ -1,4 +1,4 @@
-/** Drills on disks: some that are wiped, one with flipped bits, and one that is full. */
+/** Disk fault drills: wiped disks, flipped bits, and a full disk. */
 import { spawnSync } from 'node:child_process';
 import {
   appendFileSync,
@@ -105,7 +105,7 @@ export const DISKS: readonly DrillRow[] = [
       const [victim = 1] = stage.cluster.homes.keys();
       const filler = path.join(diskOf(stage), 'filler');
       stage.inject(`the disk of replica ${victim} fills up`);
-      // Again and again: the replica first gives up its reserve, and may free more.
+      // Fill repeatedly: the replica first releases its reserve, and may free more space.
       await stage.until(`replica ${victim} says that its log has no room`, async () => {
         fill(filler);
         await writeLarge(stage, victim);
@@ -153,12 +153,14 @@ async function becomesLearner(stage: Stage, id: number, before: string): Promise
   stage.check('it serves reads', outcome === 'ok', `stale read: ${outcome}`);
 }
 
-/** Kills so many voters that the learner's vote would make a majority. Nothing may be acknowledged then. */
+/**
+ * Kills enough voters that a majority would need the learner's vote. No operation may be acknowledged in that state.
+ */
 async function lacksItsVote(stage: Stage, learner: number): Promise<void> {
   const victims = stage.pick(stage.tolerated, stage.others(learner));
   stage.inject(`kill -9 of replicas ${victims.join(', ')}: no majority without the wiped one's vote`);
   await stage.cluster.kill(...victims);
-  // Answers from before the kill may still arrive.
+  // Responses from before the kill may still arrive.
   await stage.pause(IN_FLIGHT_MS);
   const before = stage.load.counts.ok;
   await stage.pause(1_500);
@@ -172,7 +174,10 @@ async function lacksItsVote(stage: Stage, learner: number): Promise<void> {
   await stage.ready(...stage.ids);
 }
 
-/** Waits until the leader says that the replica waits for kvctl member readmit. @throws Error when it does not */
+/**
+ * Waits until the leader reports that the replica is waiting for kvctl member readmit.
+ * @throws Error on timeout
+ */
 async function waitsForReadmit(stage: Stage, id: number): Promise<void> {
   let note = '';
   const waits = ofMembers(stage, ({ members }) => {
@@ -182,7 +187,7 @@ async function waitsForReadmit(stage: Stage, id: number): Promise<void> {
   await stage.cluster.expect(DONE_MS, waits, () => `replica ${id} does not wait to be admitted: ${note}`);
 }
 
-/** Checks that a replica that lost its disk votes again, with another incarnation than `before`. */
+/** Checks that a replica that lost its disk votes again, with an incarnation other than `before`. */
 async function votesAgain(stage: Stage, id: number, before: string): Promise<void> {
   const fromMs = stage.now;
   let note = 'no answer';
@@ -202,8 +207,8 @@ async function votesAgain(stage: Stage, id: number, before: string): Promise<voi
 }
 
 /**
- * Kills a replica, flips bits in its largest write-ahead file, and starts it again. The bits are in the middle of what
- * it has acknowledged, where every byte counts: later bytes may be lost silently, as in a crash.
+ * Kills a replica, flips bits in its largest WAL file, and restarts it. The bits are in the middle of the acknowledged
+ * data, where every byte matters; later bytes may be lost silently, as in a crash.
  */
 async function flipBits(stage: Stage, id: number, part: 'state' | 'log'): Promise<void> {
   const dataDir = stage.cluster.dataDir(id);
@@ -219,7 +224,7 @@ async function flipBits(stage: Stage, id: number, part: 'state' | 'log'): Promis
     bytes = sizeOf(file);
     return bytes >= LEAST_BYTES;
   });
-  // Writes follow each other, so the next acknowledgement covers all that is in the file now.
+  // Writes are sequential, so the next acknowledgment covers everything that is in the file now.
   const acknowledged = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
   const before = acknowledged();
   await stage.until(`replica ${id} has acknowledged it`, () => acknowledged() !== before);
@@ -235,8 +240,8 @@ async function flipBits(stage: Stage, id: number, part: 'state' | 'log'): Promis
 }
 
 /**
- * Makes a replica write to the database of its log, which gets small writes only now and then. The put is large and
- * changes nothing, since its condition is false.
+ * Makes a replica write to its log database, which receives small writes only occasionally. The put is large, and
+ * changes nothing because its condition is false.
  */
 async function writeLarge(stage: Stage, id: number): Promise<void> {
   const [other = id] = stage.others(id);

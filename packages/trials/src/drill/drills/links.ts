@@ -1,6 +1,6 @@
 /**
- * Drills in which messages come late or never: replicas that are cut off or slow, and links that work in one direction,
- * flap, or are slow or narrow.
+ * Network fault drills, in which messages are delayed or lost: partitioned or slow replicas, and links that are
+ * one-way, flapping, high-latency or bandwidth-limited.
  */
 import { seconds } from '../../words.js';
 import { HELD } from '../cluster/network.js';
@@ -13,7 +13,7 @@ const NARROW_BYTES_PER_S = 2_000_000;
  */
 const LARGE_BYTES = 500_000;
 const LARGE_COUNT = 8;
-/** Several times as long as the narrow links need for it. */
+/** Several times as long as the transfer needs on the bandwidth-limited links. */
 const LARGE_MS = 20_000;
 
 export const LINKS: readonly DrillRow[] = [

@@ -1,15 +1,18 @@
-/** Drills on members: the cluster grows and shrinks, and all replicas are replaced. And how drills change members. */
+/**
+ * Membership drills, in which the cluster grows and shrinks or all replicas are replaced, and the helpers that drills
+ * use to change the membership.
+ */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { messageOf } from '../../words.js';
 import { type DrillRow, rounds } from '../drill.js';
 import type { Stage } from '../stage.js';
 
-/** How a removed kvd ends. */
+/** The exit status of a removed kvd. */
 const REMOVED = 'exit 6';
 /** Long enough for an election in between. */
 const REQUEST_MS = 10_000;
 const POLL_MS = 1_000;
-/** Time for a change to be done, and for a removed replica to end. */
+/** Time for a change to complete, and for a removed replica to exit. */
 export const DONE_MS = 30_000;
 
 export const MEMBERS: readonly DrillRow[] = [
@@ -67,7 +70,10 @@ async function remove(stage: Stage, id: number, successor?: number): Promise<voi
   stage.check('removed replicas stop', how === REMOVED, `replica ${id}: ${how}`);
 }
 
-/** Starts one more replica. Returns its id once the leader knows it. @throws Error when it never does */
+/**
+ * Starts one more replica. Returns its id once the leader has seen it.
+ * @throws Error on timeout
+ */
 async function joinOne(stage: Stage): Promise<number> {
   const id = await stage.cluster.join();
   const isThere = ofMembers(stage, ({ waiting }) => waiting.some((replica) => replica.id === id));
@@ -83,7 +89,8 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
   } = stage;
   const client = new members.MembersClient(cluster.endpoints, REQUEST_MS);
   let missing = '';
-  // On a busy machine the first connection of a newcomer may break. Then the leader says so, and wants to be asked again.
+  // On a busy machine, the first connection of a new replica may break. The leader then reports that, and the request
+  // must be retried.
   const isTaken = (): Promise<boolean> =>
     client.request({ change, plan: false, force: false }).then(
       () => true,
@@ -102,7 +109,10 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
   await cluster.expect(DONE_MS, isDone, () => `a change is not done after ${DONE_MS} ms: ${missing}`);
 }
 
-/** Makes a test that asks the leader about the members. It fails when nobody answers. */
+/**
+ * Returns a condition that fetches the membership from the leader and applies the predicate. It is false if no replica
+ * responds.
+ */
 export function ofMembers(
   { cluster, options }: Stage,
   isSo: (report: MembersReport) => boolean,

@@ -1,7 +1,7 @@
-/** Drills on processes: kill -9 of one replica, of two or of all, restarts in good order, and a paused leader. */
+/** Process fault drills: kill -9 of one, two or all replicas, graceful rolling restarts, and a paused leader. */
 import { type DrillRow, rounds } from '../drill.js';
 
-/** kvd ends within 5 s of SIGTERM. The rest is for a busy machine. */
+/** kvd exits within 5 s of SIGTERM. The rest is a margin for a busy machine. */
 const STOP_MS_MAX = 7_000;
 
 export const PROCESSES: readonly DrillRow[] = [

@@ -1,6 +1,6 @@
 /**
- * Drills on programs that use the cluster: watchers that miss changes and go on at another replica, and the holder of a
- * lock that is paused for longer than its lease, as on a machine that swaps.
+ * Drills for client applications: watchers that are disconnected, miss changes and resume at another replica, and a
+ * lock holder that is paused for longer than its lease TTL, as on a machine that is swapping.
  */
 import type { HistoryRevision } from '@kvd/client';
 import { type ChildProcess, fork } from 'node:child_process';
@@ -10,7 +10,7 @@ import { type DrillRow, rounds } from '../drill.js';
 import type { Stage } from '../stage.js';
 import type { Refusal } from '../tools/lock-holder.js';
 
-/** Operations that must succeed while the watchers are cut off. Most of them are writes. */
+/** Operations that must succeed while the watchers are disconnected. Most of them are writes. */
 const MISSED = 40;
 const MISSED_MS_MAX = 20_000;
 
@@ -125,8 +125,8 @@ class Holder {
   }
 
   /**
-   * Waits until it has the lock and has written some more. Queues again when it has lost the lock, as on a
-   * very busy machine.
+   * Waits until the process holds the lock and has made more writes. Requeues it if it has lost the lock, which can
+   * happen on a very busy machine.
    */
   async writes(): Promise<void> {
     this.written = 0;
@@ -137,13 +137,13 @@ class Holder {
     }
   }
 
-  /** Waits until it is told that it has lost the lock. */
+  /** Waits until the process is notified that it has lost the lock. */
   async refusal(): Promise<Refusal> {
     await this.until('is refused', () => this.refused !== null);
     return this.refused as Refusal;
   }
 
-  /** Kills the process. Its lock is free when its lease ends. */
+  /** Kills the process. Its lock is released when its lease expires. */
   readonly kill = (): unknown => {
     process.removeListener('exit', this.kill);
     this.child.kill('SIGKILL');
@@ -159,11 +159,11 @@ class Holder {
 }
 
 /**
- * Checks in the history that only the holder of a lock wrote through it. `queue` is the prefix of the contenders' keys.
- * The contender with the oldest key holds the lock, and the revision that created this key is its token. `key` is what
- * holders write. Its values begin with the token of the writer.
+ * Checks in the history that only the holder of a lock wrote under it. `queue` is the prefix of the contenders' keys.
+ * The contender with the oldest key holds the lock, and the revision that created that key is its fencing token. `key`
+ * is the key that holders write; its values begin with the writer's token.
  *
- * @returns the numbers of writes and of different holders that wrote, and the first write by anybody else
+ * @returns the number of writes, the number of distinct holders that wrote, and the first write by a non-holder
  */
 export async function guardedWrites(
   history: AsyncIterable<HistoryRevision>,

@@ -1,4 +1,4 @@
-/** Drills with kvd's own chaos: replicas that compete for leadership, and roles that fail and are rebuilt. */
+/** Drills that use kvd's built-in fault injection (chaos): dueling proposers, and roles that fail and are rebuilt. */
 import type { DrillRow } from '../drill.js';
 
 const RATE = 0.25;
@@ -47,7 +47,7 @@ export const PROPOSERS: readonly DrillRow[] = [
       stage.inject(`acceptors fail at ${RATE * 100} % a second`);
       await setAll({ failRate: RATE, intervalMs: CHAOS_MS, downMs: CHAOS_MS, roles: ['acceptor'] });
       await stage.rest();
-      // By chance no acceptor may fail for a while.
+      // By chance, there may be no acceptor failure for a while.
       await cluster.waitFor(SPARED_MS, () => killed() > 0);
       await setAll({ failRate: 0 });
       const kills = killed();

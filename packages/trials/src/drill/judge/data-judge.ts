@@ -1,7 +1,7 @@
 /**
- * Judges transactions and watchers by the history that the cluster keeps (`kv.history`), with all keys and
- * revisions. It replays the history and checks that the bank and the counter are always what clients were
- * told, that no operation has two revisions, and that every watcher saw exactly these events.
+ * The invariant checker for transactions and watchers. It replays the cluster's own history (`kv.history`), with all
+ * keys and revisions, and checks that the bank and the counter always match the results that clients received, that no
+ * operation took two revisions, and that every watcher saw exactly these events.
  */
 import type { Operation } from '@kvd/checker';
 import type { HistoryRevision } from '@kvd/client';
@@ -20,7 +20,7 @@ import { difference, type SeenEvent, seen, Sighting } from './sighting.js';
 /** The most findings of each kind that are kept. */
 const FINDINGS_MAX = 20;
 
-/** What is wrong, and in which part of the data. */
+/** A violation, and the part of the data that it concerns. */
 export interface Finding {
   readonly about: 'bank' | 'counter' | 'watchers' | 'history';
   readonly text: string;
@@ -28,12 +28,12 @@ export interface Finding {
 
 /** A watcher of either kind. */
 interface Watcher {
-  /** Its name, for people. */
+  /** Its human-readable name. */
   readonly name: string;
   readonly sighting: Sighting;
-  /** How often it opened a new stream. Null when its client does not tell. */
+  /** How often it opened a new stream. Null if its client does not report that. */
   readonly moves: number | null;
-  /** Why the watcher ended, or what it found to be wrong. */
+  /** Why the watcher ended, or the violation that it detected. */
   readonly failure: string | null;
 }
 
@@ -44,11 +44,14 @@ export interface DataReport {
   readonly revision: number;
   /** Surplus revisions: beyond the first one of an operation, or more than all operations can have taken. */
   readonly repeated: number;
-  /** `transfers` counts those that were done: the acknowledged ones, and `unknownDone` of the `unknown` ones. */
+  /** `transfers` counts those that were applied: the acknowledged ones, plus `unknownDone` of the `unknown` ones. */
   readonly bank: Readonly<
     Record<'transfers' | 'conflicts' | 'refused' | 'unknown' | 'unknownDone' | 'audits', number>
   >;
-  /** Of the `unknown` additions, `unknownDone` were done and `open` stayed unknown. `value` is the counter's last. */
+  /**
+   * Of the `unknown` additions, `unknownDone` were applied and `open` remained unknown. `value` is the final value of
+   * the counter.
+   */
   readonly counter: Readonly<Record<'acknowledged' | 'unknown' | 'unknownDone' | 'open' | 'value', number>>;
   readonly watchers: readonly {
     readonly name: string;
@@ -65,15 +68,15 @@ export class DataJudge {
   private counter = 0;
   private repeated = 0;
   private readonly sighting = new Sighting();
-  /** What each event of the sighting is, for people. */
+  /** A human-readable description of each event in the event digest. */
   private readonly events: string[] = [];
   /** The revision of each operation. */
   private readonly operations = new Map<string, number>();
   private readonly balances = new Map<string, number>();
   private readonly audits = new Map<number, AuditTold[]>();
-  /** The number of changes that no client was told of. */
+  /** The number of changes that were not acknowledged to any client. */
   private readonly unexplained = { transfer: 0, add: 0 };
-  /** For each revision, what it did to the keys that the checker judges. */
+  /** For each revision, its changes to the keys that the linearizability checker covers. */
   private readonly keyRevisions = new Map<number, string>();
   /** For each state of the accounts, the last revision that had it. */
   private readonly balancesUntil = new Map<string, number>();
@@ -94,7 +97,7 @@ export class DataJudge {
     }
   }
 
-  /** Takes the next revision of the history. */
+  /** Replays the next revision of the history. */
   take({ revision, events: told, operationId, idempotencyKey }: HistoryRevision): void {
     if (revision !== this.revision + 1)
       this.find('history', `after revision ${this.revision} the history has ${revision}`);
@@ -125,12 +128,12 @@ export class DataJudge {
     if (this.balances.size > 0) this.balancesUntil.set(textOf(this.balances), revision);
   }
 
-  /** True while a watcher may still see more of the revisions that were taken. */
+  /** True while a watcher may still receive more of the replayed revisions. */
   get awaitsWatchers(): boolean {
     return this.watchers.some(({ sighting, failure }) => sighting.last < this.revision && failure === null);
   }
 
-  /** Ends the replay after the last revision. `operations` are those that the checker judges. */
+  /** Finishes the replay after the last revision. `operations` are those that the linearizability checker covers. */
   finish(operations: readonly Operation[]): void {
     const { books, audits } = this.ledger;
     for (const [op, about, what] of [
@@ -149,7 +152,7 @@ export class DataJudge {
       );
     }
     this.compareOperations(operations);
-    // A scan of the present must see everything that was acknowledged before it began.
+    // A scan at the current revision must see everything that was acknowledged before it began.
     for (const { revision, balances, floor } of audits) {
       const until = this.balancesUntil.get(textOf(balances));
       if (revision > 0 || (until !== undefined && until >= floor)) continue;
@@ -218,7 +221,7 @@ export class DataJudge {
       );
   }
 
-  /** Takes what the revision did to the accounts. */
+  /** Replays and checks the revision's changes to the accounts. */
   private move(events: readonly SeenEvent[]): void {
     const { revision, balances } = this;
     const told = this.ledger.books.transfer.done.get(revision);
@@ -246,7 +249,7 @@ export class DataJudge {
     );
   }
 
-  /** Takes the value that the revision gave the counter, if any. */
+  /** Replays and checks the value that the revision gave the counter, if any. */
   private count(value: string | undefined): void {
     const { revision, counter: before } = this;
     const told = this.ledger.books.add.done.get(revision);
@@ -267,8 +270,8 @@ export class DataJudge {
   }
 
   /**
-   * Checks that the history has the puts and deletes that clients were told of, and no more revisions than there were
-   * operations. More mean that a refused operation was done, or one was done twice.
+   * Checks that the history contains the puts and deletes that were acknowledged to clients, and no more revisions than
+   * there were operations. A surplus means that a rejected operation was applied, or that one was applied twice.
    */
   private compareOperations(operations: readonly Operation[]): void {
     const changes = operations

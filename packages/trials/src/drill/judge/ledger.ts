@@ -1,6 +1,7 @@
 /**
- * Records what clients were told about transfers, the counter and scans, for the judge. At the end it asks
- * the cluster about unknown outcomes (`kv.outcome`), which also prevents that they are done later.
+ * Records the results that clients received for transfers, counter increments and scans, for the invariant checker. At
+ * the end it queries the cluster for unknown outcomes (`kv.outcome`), which also prevents those operations from being
+ * applied later.
  */
 import type { Completion } from '@kvd/checker';
 import type { OperationName, OperationOutcome } from '@kvd/client';
@@ -9,7 +10,7 @@ import type { Transfer, TxnCall } from '../load/workload.js';
 export interface Failure {
   readonly outcome: 'fail' | 'unknown';
   readonly error: string;
-  /** The name by which the cluster can be asked about it. */
+  /** The name under which its outcome can be queried. */
   readonly name?: OperationName | undefined;
 }
 
@@ -24,7 +25,7 @@ interface TxnDone {
 export type TxnCompletion = (TxnDone & { readonly outcome: 'ok' }) | Failure;
 
 export interface AuditTold {
-  /** 0 for a scan of the present. */
+  /** 0 for a scan at the current revision. */
   readonly revision: number;
   /** The highest revision that any client knew when the scan began. */
   readonly floor: number;
@@ -33,9 +34,9 @@ export interface AuditTold {
 
 /** The transactions of one kind. */
 class Book<Told> {
-  /** Those that were done, by revision. */
+  /** Those that were applied, by revision. */
   readonly done = new Map<number, Told>();
-  /** The number of unknown outcomes, how many of them turned out to be done, and how many are still unknown. */
+  /** The number of unknown outcomes, how many of them turned out to be applied, and how many are still unknown. */
   unknown = 0;
   unknownDone = 0;
   open = 0;
@@ -44,18 +45,18 @@ class Book<Told> {
 export class Ledger {
   readonly books = { transfer: new Book<Transfer>(), add: new Book<TxnDone>() };
   readonly audits: AuditTold[] = [];
-  /** The revisions of transfers, in the order of their acknowledgement. */
+  /** The revisions of transfers, in the order in which they were acknowledged. */
   readonly known: number[] = [];
   conflicts = 0;
   refused = 0;
   /** The highest revision of an acknowledged transaction. */
   highest = 0;
-  /** What was found to be wrong so far. */
+  /** The violations found so far. */
   readonly findings: string[] = [];
-  /** The transactions with an unknown outcome that the cluster can be asked about. */
+  /** The transactions with an unknown outcome that can be queried from the cluster. */
   private readonly unsettled = new Map<OperationName, TxnCall>();
 
-  /** Records a transaction. `floor` was `highest` when it began, so its revision must be above that. */
+  /** Records a transaction. `floor` is the value of `highest` when it began, so its revision must be greater. */
   noteTxn(call: TxnCall, completion: TxnCompletion, floor = 0): void {
     if (completion.outcome === 'ok') {
       if (!this.noteDone(call, completion)) return;
@@ -86,7 +87,7 @@ export class Ledger {
       this.findings.push(`a scan of the accounts at revision ${revision} was refused: ${read.error}`);
   }
 
-  /** Asks what became of unknown transactions. Where `ask` throws, the outcome stays unknown. */
+  /** Resolves the transactions with an unknown outcome. If the query throws, the outcome stays unknown. */
   async settle(ask: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
     await Promise.allSettled(
       [...this.unsettled].map(async ([name, call]) => {

@@ -1,6 +1,6 @@
 /**
- * Keeps the events that a watcher or a reader of the history saw, and finds where two such sequences differ.
- * Pure.
+ * Event digests: compact records of the events that a watcher or a history reader saw, and a comparison that finds
+ * where two of them differ. Pure.
  */
 import type { WatchEvent } from '@kvd/client';
 import { crc32 } from 'node:zlib';
@@ -26,7 +26,7 @@ export class Sighting {
 
   add({ type, key, value, createRevision, modRevision, version }: SeenEvent): void {
     this.revisions.push(modRevision);
-    // A checksum is enough to find differences, as nobody here tries to deceive.
+    // A checksum is enough to detect differences, since the input is not adversarial.
     this.prints.push(crc32(`${type} ${createRevision} ${version} ${key.length} ${key}${value}`));
   }
 
@@ -37,8 +37,8 @@ export class Sighting {
 }
 
 /**
- * Describes the first difference between `seen` and `history` up to revision `through`. Null: there is none.
- * `describe` formats an event of the history for people.
+ * Describes the first difference between `seen` and `history` up to revision `through`, or returns null if there is
+ * none. `describe` formats an event of the history as human-readable text.
  */
 export function difference(
   seen: Sighting,

@@ -1,8 +1,7 @@
 /**
- * Defines two kinds of clients, so that drills test both ways to a cluster. One is @kvd/client, which finds
- * the leader and sends again by itself. The other speaks HTTP to one replica and stays with it, which shows
- * how a replica answers that was paused, cut off or left behind. Neither ever calls an outcome certain that
- * is not.
+ * Two kinds of drill clients, so that drills test both ways of accessing a cluster. One uses @kvd/client, which finds
+ * the leader and retries on its own. The other is pinned to one replica over HTTP, which shows how a paused,
+ * partitioned or lagging replica responds. Neither ever reports an uncertain outcome as certain.
  */
 import type { Completion, EntryRead } from '@kvd/checker';
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
@@ -14,17 +13,14 @@ import type { DrillCall } from './workload.js';
 
 /** Time limit of an operation with all its retries. */
 export const OPERATION_MS = 4_000;
-/**
- * Time limit of one attempt over HTTP. It is short, so that a replica that was paused gets recent requests
- * when it goes on.
- */
+/** Timeout of one HTTP attempt. It is short, so that a paused replica receives recent requests when it resumes. */
 const ATTEMPT_MS = 700;
 const RETRY_PAUSE_MS = 40;
 export const CONNECT_MS = 20_000;
 
 /** A client whose methods never throw: an error is an outcome. */
 export interface DrillClient {
-  /** A scan reads the keys as they were at `revision`. Absent or 0: as they are now. */
+  /** A scan reads the keys as of `revision`. If that is omitted or 0, it reads the current state. */
   perform(call: DrillCall, revision?: number): Promise<Completion>;
   /** `json` is a transaction as for kvctl txn and POST /v1/txn. */
   transact(json: string): Promise<TxnCompletion>;
@@ -78,11 +74,13 @@ function failureOf(error: unknown): Failure {
   return { outcome: outcome === 'unknown' ? outcome : 'fail', error: `${code} ${message}`, name };
 }
 
-/** Talks to one replica alone. `name` must be unique, because its idempotency keys begin with it. */
+/** A client pinned to one replica. `name` must be unique, because it is the prefix of the idempotency keys. */
 export class FaithfulClient implements DrillClient {
   private mutations = 0;
 
-  /** `addressOf` is asked before each request, because a replica elsewhere may have replaced this one. */
+  /**
+   * `addressOf` is called before each request, because the replica may have been replaced by one at another address.
+   */
   constructor(
     private readonly addressOf: () => string,
     private readonly name: string,
@@ -129,7 +127,7 @@ export class FaithfulClient implements DrillClient {
     );
   }
 
-  /** Sends a change again, under the same key, while an earlier attempt may have been carried out. */
+  /** Retries a write with the same idempotency key for as long as an earlier attempt may have been applied. */
   private async mutate<const Done>(
     call: HttpCall,
     understand: (answer: ChangeAnswer) => Done,
@@ -153,10 +151,10 @@ export class FaithfulClient implements DrillClient {
   }
 }
 
-/** Only these statuses say that an attempt did nothing. */
+/** Only these statuses guarantee that an attempt had no effect. */
 const DID_NOTHING: readonly HttpReply['status'][] = ['refused', 429, 503];
 
-/** The fields of the answers to puts, deletes and transactions. */
+/** The fields of the responses to puts, deletes and transactions. */
 interface ChangeAnswer {
   readonly revision: number;
   readonly deleted: number;
@@ -164,7 +162,10 @@ interface ChangeAnswer {
   readonly results: readonly { readonly add?: string }[];
 }
 
-/** Reads the keys of one replica, without asking a quorum. @throws Error when it does not answer */
+/**
+ * A stale read of one replica's keys, without a quorum.
+ * @throws Error if the replica does not respond
+ */
 export async function staleScan(address: string, prefix: string): Promise<EntryRead[]> {
   const reply = await request(
     address,

@@ -1,6 +1,6 @@
 /**
- * Runs the clients and watchers of a drill. Each client does one operation after the other, and records what it asked
- * and what it was told. The times of the successes show how long the cluster served nobody.
+ * The load generator of a drill: runs its clients and watchers. Each client performs operations sequentially and
+ * records each request and its result. The timestamps of successes show how long the cluster was unavailable.
  */
 import { type Completion, HistoryRecorder, type Operation } from '@kvd/checker';
 import { connect, type ConnectOptions, type HistoryRevision, type KvdClient } from '@kvd/client';
@@ -24,14 +24,17 @@ import {
   Workload,
 } from './workload.js';
 
-/** The average pause between two operations of a client. The cluster should keep the machine busy, not the clients. */
+/**
+ * Think time: the average pause between two operations of a client. The cluster, not the clients, should keep the
+ * machine busy.
+ */
 const THINK_MS = 3;
-/** The pause after a failure, which may come at once when nobody listens. */
+/** The pause after a failure, which can be immediate if nothing is listening. */
 const FAILURE_PAUSE_MS = 60;
 const READS: readonly string[] = ['get', 'scan', 'audit'];
-/** Time limit of operations after all faults. */
+/** Timeout of operations after all faults have been cleared. */
 const ASK_MS = 15_000;
-/** Time for every watcher to see the last revision after all faults. */
+/** Time for every watcher to see the last revision after all faults have been cleared. */
 const WATCHED_MS_MAX = 30_000;
 const POLL_MS = 20;
 
@@ -44,7 +47,7 @@ export class Load {
   readonly successes: number[] = [];
   /** The number of refusals by error code. */
   readonly errors = new Map<string, number>();
-  /** The watchers that can be cut off and moved. */
+  /** The watchers that can be disconnected and moved to another replica. */
   streams: readonly StreamWatcher[] = [];
   private watchers: readonly (StreamWatcher | ClientWatcher)[] = [];
   private readonly ledger = new Ledger();
@@ -70,14 +73,17 @@ export class Load {
     this.lastWrites = this.workloads.map(() => Number.NEGATIVE_INFINITY);
   }
 
-  /** Opens the accounts, and starts all watchers and clients. @throws KvdError when no replica answers */
+  /**
+   * Opens the bank accounts, and starts all watchers and clients.
+   * @throws KvdError if no replica responds
+   */
   async start(): Promise<void> {
     const { endpoints } = this;
     await this.connect({ name: 'judge', timeoutMs: ASK_MS });
     const watcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
     this.streams = endpoints.map((_, index) => new StreamWatcher(endpoints, index));
     this.watchers = [...this.streams, watcher];
-    // The judge needs the whole history at the end.
+    // The invariant checker needs the whole history at the end.
     await this.judgeClient.setRetention({ keepRevisions: 0, keepMs: 0 });
     await this.judgeClient.transact(parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, ACCOUNT_START)))));
     const opening = this.workloads.map(async (workload, index) => {
@@ -92,8 +98,9 @@ export class Load {
   }
 
   /**
-   * Begins no more operations, waits for those under way, and asks the cluster what became of unknown transactions.
-   * @throws what a client threw that is not an outcome
+   * Stops starting operations, waits for those in flight, and queries the cluster for the outcome of unknown
+   * transactions.
+   * @throws any error of a client that is not an operation outcome
    */
   async stop(): Promise<void> {
     this.stopping = true;
@@ -111,7 +118,7 @@ export class Load {
     return [...SHARED_KEYS, ...this.workloads.flatMap((workload) => workload.ownKeys)];
   }
 
-  /** Has every client written something since this time? */
+  /** Returns true if every client has completed a write since this time. */
   allSucceededSince(sinceMs: number): boolean {
     return this.lastWrites.every((last) => last > sinceMs);
   }
@@ -129,11 +136,14 @@ export class Load {
 
   /** Reads the whole history of the cluster. @throws KvdError */
   history(): AsyncIterable<HistoryRevision> {
-    // Without this it would begin at the oldest revision that is kept, and never fail.
+    // Without an explicit start it would begin at the oldest retained revision, and never fail.
     return this.judgeClient.history({ fromRevision: 1 });
   }
 
-  /** Call it when all replicas are up and nobody writes. `operations` are those that the checker judges. */
+  /**
+   * Runs the invariant checker. Call it when all replicas are up and all writes have stopped. `operations` are those
+   * that the linearizability checker covers.
+   */
   async judgeData(operations: readonly Operation[]): Promise<DataReport> {
     const { watchers } = this;
     const judge = new DataJudge(this.ledger, watchers);
@@ -186,7 +196,7 @@ export class Load {
     }
   }
 
-  /** Runs an operation on the bank or the counter, and notes in the ledger what the client was told. */
+  /** Runs an operation on the bank or the counter, and records the result in the ledger. */
   private async performData(client: DrillClient, call: DataCall): Promise<Completion> {
     const { ledger } = this;
     const floor = ledger.highest;

@@ -1,7 +1,6 @@
 /**
- * Watches all keys from the first revision on, as long as a drill lasts. One watcher starts at each replica
- * (server-sent events) and moves on when its replica dies. Another one is that of @kvd/client, which finds
- * its own way.
+ * Watches all keys from the first revision on, for the duration of a drill. One watcher starts at each replica
+ * (server-sent events) and fails over when its replica dies. One more uses @kvd/client, which handles failover itself.
  */
 import { type KvdClient, KvdError, type Watch } from '@kvd/client';
 import { once } from 'node:events';
@@ -12,8 +11,9 @@ import { type SeenEvent, seen, Sighting } from '../judge/sighting.js';
 const RETRY_PAUSE_MS = 50;
 
 /**
- * Watches one replica by GET /v1/watch, as any HTTP client would. When the stream ends, it continues at the
- * next replica after the last id. Events without an id belong to a revision that was cut off, and come again.
+ * Watches one replica with GET /v1/watch, as any HTTP client would. When the stream ends, it resumes at the next
+ * replica after the last event id. Events without an id belong to a partially delivered revision, and are delivered
+ * again.
  */
 export class StreamWatcher {
   readonly name: string;
@@ -65,7 +65,7 @@ export class StreamWatcher {
   /** Reads a stream. Resolves or rejects when it ends. */
   private async follow(address: string): Promise<void> {
     const headers = { 'Last-Event-ID': this.lastId };
-    // Errors end the waiting for the response, or its reading.
+    // Errors surface while awaiting or reading the response.
     this.request = http
       .get(`http://${address}/v1/watch?prefix=`, { agent: false, headers })
       .on('error', () => undefined);
@@ -75,7 +75,7 @@ export class StreamWatcher {
     let text = '';
     for await (const chunk of response.setEncoding('utf8')) {
       text += chunk;
-      // Searching a long event again with each of its pieces would stop this process, and the links in it.
+      // Rescanning a long event for every chunk would block this process, including the link proxies that run in it.
       if (!chunk.includes('\n')) continue;
       const blocks = text.split('\n\n');
       text = blocks.pop() ?? '';
@@ -99,7 +99,7 @@ export class StreamWatcher {
     if (id > 0) for (const event of pending.splice(0)) this.sighting.add(event);
   }
 
-  /** Drills compact nothing and ask correctly, so these two refusals are failures. Others pass. */
+  /** Drills never compact and send only valid requests, so these two errors are failures. Others are transient. */
   private noteRefusal(body: string): void {
     if (/KVD_COMPACTED|KVD_BAD_REQUEST/.test(body)) this.failure = body.trim();
   }

@@ -1,16 +1,16 @@
 /**
- * Chooses the operations of the clients of a drill. Pure.
+ * Generates the operations of a drill's clients. Pure.
  *
- * Most use a few keys that all clients share, so that their operations meet. Every value is written only once, so that
- * a read tells which write it saw. Some writes go to a new key that nobody touches again: if such a write was
- * acknowledged, it must be there at the end.
+ * Most operations use a few keys shared by all clients, so that they contend. Every value is written only once, so that
+ * a read identifies the write it observed. Some writes go to a new key that is never touched again: if such a write was
+ * acknowledged, it must be present at the end.
  *
- * The others are transfers between the accounts of a bank, whose total never changes; increments of a counter; and
- * scans that add up all accounts, now or in the past.
+ * The other operations are transfers between the accounts of a bank, whose total never changes; increments of a
+ * counter; and scans that sum all accounts, at the current or a past revision.
  */
 import type { Call } from '@kvd/checker';
 
-/** The operations that the checker judges. */
+/** The operations that the linearizability checker covers. */
 export type DrillCall = Extract<Call, { op: 'get' | 'put' | 'delete' | 'scan' }>;
 
 export const SHARED_PREFIX = 'drill/';
@@ -84,7 +84,7 @@ export interface Transfer {
 
 /** A transfer, or an increment of the counter. */
 export type TxnCall = Transfer | { readonly op: 'add' };
-/** An audit scans the accounts as they were after `revision`. 0: as they are now. */
+/** An audit scans the accounts as of `revision`, or the current state if it is 0. */
 export type DataCall = TxnCall | { readonly op: 'audit'; readonly revision: number };
 
 /** The share of these operations. */

@@ -1,6 +1,6 @@
 /**
- * Shows a running drill on stderr: on a terminal one line that changes, with the faults above it. Elsewhere a
- * line for each fault, and now and then one about the clients.
+ * Shows the progress of a drill on stderr. On a terminal it is one updating line, with the injected faults above it.
+ * Otherwise it is one line per fault, plus a periodic line about the clients.
  */
 import { stderr } from 'node:process';
 import { stripVTControlCharacters } from 'node:util';
@@ -16,7 +16,7 @@ export class LiveProgress {
 
   constructor(private readonly setting: DrillSetting) {}
 
-  /** Says what the drill does at the moment, besides the load. */
+  /** Reports the current phase of the drill, apart from the load. */
   phase(what: string): void {
     this.line(`${this.setting.name}: ${what}`);
   }

@@ -1,6 +1,6 @@
 /**
- * Formats the results of drills as one HTML page without scripts, fonts or images from elsewhere. Everything
- * that came from outside this program is escaped. Pure.
+ * Formats drill results as a self-contained HTML page with no external scripts, fonts or images. All data from outside
+ * this program is escaped. Pure.
  */
 import { escapeHtml, REPORT_STYLE, violationHtml } from '@kvd/checker';
 import { seconds } from '../../words.js';
@@ -80,7 +80,7 @@ function section(result: DrillResult): string {
   ].join('\n');
 }
 
-/** Draws the successes a second over time, with a numbered mark for every fault. */
+/** Draws successes per second over time, with a numbered marker for every fault. */
 function chart(result: FinishedDrill): string {
   const spanMs = Math.max(1, result.tookMs);
   const bucketMs = spanMs / BUCKETS;

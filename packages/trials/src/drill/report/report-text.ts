@@ -1,4 +1,4 @@
-/** Formats the result of a drill for people. Pure. */
+/** Formats the result of a drill as human-readable text. Pure. */
 import { violationLines } from '@kvd/checker';
 import { styleText } from 'node:util';
 import { number, seconds } from '../../words.js';
@@ -9,7 +9,7 @@ const INJECTIONS_SHOWN = 12;
 const FINDINGS_SHOWN = 5;
 const VIOLATION_LINES_SHOWN = 24;
 const LABEL_WIDTH = 14;
-/** Longer lines are cut. The HTML report and the history have all of them. */
+/** Longer lines are truncated. The HTML report and the history have them in full. */
 const LINE_CHARACTERS_MAX = 300;
 const COLOURS = { passed: 'green', failed: 'red', skipped: 'yellow' } as const;
 

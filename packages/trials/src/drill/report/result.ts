@@ -2,18 +2,18 @@
 import type { History, HistoryReport } from '@kvd/checker';
 import type { DataReport, Finding } from '../judge/data-judge.js';
 
-/** Something that the drill did to the cluster. */
+/** A fault or other action that the drill applied to the cluster. */
 export interface Injection {
   /** Milliseconds since the load began. */
   readonly atMs: number;
   readonly what: string;
 }
 
-/** Something that must hold, and whether it did. */
+/** A condition that must hold, and whether it did. */
 export interface Check {
   readonly name: string;
   readonly ok: boolean;
-  /** What was found, for people. */
+  /** A human-readable description of what was found. */
   readonly detail: string;
 }
 
@@ -104,7 +104,7 @@ export function findingsOf({ report, data }: FinishedDrill): string[] {
   ];
 }
 
-/** Null when it could not be judged. */
+/** Returns whether this part of the data has no findings, or null if it could not be checked. */
 export function isFine(data: DataReport, about: Finding['about']): boolean | null {
   return data.isJudged ? data.findings.every((finding) => finding.about !== about) : null;
 }

@@ -1,12 +1,12 @@
 /**
- * The process that takes a lock and writes through it, for the drill lock-holder-paused, which pauses it. It
- * queues for the lock whenever its parent says so, and reports what becomes of its writes: `wrote`, or a Refusal.
- * Arguments: the endpoints, the name of the lock, the key to write, and the ms of the lease.
+ * A process that acquires a lock and writes under it, for the drill lock-holder-paused, which pauses it. It queues for
+ * the lock on each message from its parent, and reports the result of its writes: `wrote`, or a Refusal. Its arguments
+ * are the endpoints, the lock name, the key to write, and the lease TTL in ms.
  */
 import { compare, connect, KvdError, op } from '@kvd/client';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** A write through the lock was refused. */
+/** A write under the lock was rejected. */
 export interface Refusal {
   /** The error code that the client returned. */
   readonly code: string;
@@ -21,7 +21,7 @@ const RETRY_MS = 50;
 const [endpoints = '', name = '', key = '', ttl = '0'] = process.argv.slice(2);
 const client = connect({ endpoints, name: `holder-${process.pid}`, connectTimeoutMs: CONNECT_MS });
 
-/** Tries again while the cluster does not answer, until `attempt` returns. */
+/** Retries while the cluster is unavailable, until `attempt` returns. */
 async function persistently<T>(attempt: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -50,7 +50,7 @@ async function hold(): Promise<Refusal> {
       throw error;
     }
   });
-  // The client itself refuses writes through a lock that it knows to be lost. So the same write goes to the cluster
+  // The client itself rejects writes under a lock that it knows to be lost, so send the same write to the cluster
   // directly.
   const holds = compare.createRevision(lock.key, '=', lock.token);
   const { succeeded } = await persistently(() =>

@@ -1,8 +1,7 @@
 /**
- * Shifts the wall clock of a kvd process, for the drill clock-jump. It is loaded before kvd's own code
- * (NODE_OPTIONS --import), and reads again and again from a file by how many ms the clock is off. The
- * monotonic clock and timers stay as they are, as when an administrator sets the clock. Without its variable
- * it does nothing.
+ * Shifts the wall clock of a kvd process, for the drill clock-jump. It is loaded before kvd's own code (NODE_OPTIONS
+ * --import), and polls a file for the clock offset in ms. The monotonic clock and timers are unaffected, as when an
+ * administrator sets the clock. It does nothing unless its environment variable is set.
  */
 import { readFileSync } from 'node:fs';
 import process from 'node:process';
